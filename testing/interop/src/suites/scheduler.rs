@@ -6,6 +6,7 @@ mod constraints;
 mod events;
 mod generate;
 mod history;
+mod known;
 mod random;
 mod resources;
 mod shrink;
@@ -21,10 +22,6 @@ use crate::scenario::{self, Need, Scenario, Selection};
 use simulators::{Difference, Simulators};
 
 const NEEDS: &[Need] = &[Need::Path(simulators::PACEMAKER), Need::Personality("crm_simulate")];
-
-/// The seeds on which the schedulers are known to differ, each with the reason. Any other difference fails, and so
-/// does a seed of this list that agrees.
-const KNOWN_DIFFERENCES: &[(u64, &str)] = &[];
 
 /// Shrinking takes several seconds for each seed, so later differences of a run are saved as they are.
 const SHRUNK_MAX: usize = 10;
@@ -51,9 +48,9 @@ fn compare(seeds: Range<u64>) -> anyhow::Result<()> {
         let difference: Difference =
             simulators.compare(&cib, true).with_context(|| format!("seed {seed}"))?;
         agreeing += u64::from(difference.is_empty());
-        match (KNOWN_DIFFERENCES.iter().find(|(known, _)| *known == seed), difference.is_empty()) {
+        match (known::reason(seed), difference.is_empty()) {
             (None, true) => continue,
-            (Some((_, reason)), false) => {
+            (Some(reason), false) => {
                 println!("    seed {seed} is known to differ: {reason}");
                 continue;
             }
