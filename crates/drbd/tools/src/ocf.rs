@@ -220,8 +220,11 @@ fn notify(resource: &str) -> u8 {
         let _ = run_drbdadm(&["disconnect", "--force", resource]);
         let _ = run_drbdadm(&["connect", resource]);
     }
-    // The device's users must be able to stop, even if its I/O is waiting for the peer.
-    if what == ("pre".into(), "demote".into()) && is_about("demote", &own_name()) {
+    // The device's users must be able to stop, even if its I/O is waiting for the peer. Lockstep's daemon says when
+    // that may be so. A planned demotion can still be called off, and the Primary must then not fail its I/O.
+    let is_planned: bool =
+        std::env::var_os("OCF_RESKEY_CRM_meta_members").is_some() && notify_variable("is_halt").is_empty();
+    if what == ("pre".into(), "demote".into()) && is_about("demote", &own_name()) && !is_planned {
         let minor = status(resource).and_then(|status| Some(status.devices.first()?.minor));
         let given = minor.zip(Session::open().ok().flatten());
         if let Some(Err(why)) = given.map(|(minor, mut session)| session.command(&Command::GiveUp { minor }))

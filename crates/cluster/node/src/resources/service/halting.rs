@@ -137,7 +137,10 @@ impl ResourceService {
                 self.changed.notify_all();
                 drop(state);
                 // A disk that waits for a lost peer would keep its users from stopping.
-                call.map(|call| self.call_agent(call));
+                if let Some(mut call) = call {
+                    call.meta.insert("notify_is_halt".to_owned(), "true".to_owned());
+                    self.call_agent(call);
+                }
                 notified.insert(id);
                 state = self.state();
                 continue;
