@@ -1,9 +1,9 @@
 //! Access control: the role that each request needs, and what is hidden from lower roles.
 
 use cluster_api::{fencing, membership};
-use cluster_cib::{Element, read, redact};
+use cluster_cib::{Element, HIDDEN, read, redact};
 use cluster_manager_api::{Reply, fingerprint};
-use cluster_model::{Configuration, Primitive};
+use cluster_model::{Configuration, Primitive, Score};
 use control::{Access, Role};
 use jiff::Zoned;
 
@@ -42,7 +42,9 @@ pub fn locks(request: &cluster_api::dlm::admin::Request) -> Role {
 
 /// The access role that a client needs for a request on the resource manager's socket, `resources.sock`.
 pub fn resources(request: &cluster_manager_api::Request) -> Access {
-    use cluster_manager_api::Request::*;
+    use cluster_manager_api::Request::{
+        Adjust, CleanUp, Configure, Fail, Fence, Score, SetAttribute, Status,
+    };
     let role: Role = match request {
         Status => Role::View,
         Adjust(_) | CleanUp { .. } => Role::Operate,
@@ -60,10 +62,15 @@ pub fn redacted(mut reply: Reply, role: Role) -> Reply {
     redact(&mut cib);
     let shown: Configuration = read(&cib, &Zoned::now()).configuration;
     status.cib = cib.to_string();
-    // Digests and fingerprints would confirm a guessed password. Clients only need to know whether they are current.
     for attributes in status.attributes.values_mut() {
-        attributes.retain(|name, _| !name.starts_with("#digests-"));
+        attributes.retain(|_, attribute| attribute.published.is_some());
+        let values = attributes.values_mut().flat_map(|own| [&mut own.value, &mut own.published]).flatten();
+        // Scores, counts and switches explain a placement. Any other value may be a secret.
+        let is_plain =
+            |value: &str| Score::parse(value).is_some() || ["true", "false", "on", "off"].contains(&value);
+        values.filter(|value| !is_plain(value)).for_each(|value| HIDDEN.clone_into(value));
     }
+    // Digests and fingerprints would confirm a guessed password. Clients only need to know whether they are current.
     for (id, instance) in status.reports.values_mut().chain(status.unclean.values_mut()).flatten() {
         let is_current = |real: &Primitive| fingerprint(real) == instance.fingerprint;
         let is_current: bool = real.primitive(id).is_some_and(is_current);
@@ -75,4 +82,27 @@ pub fn redacted(mut reply: Reply, role: Role) -> Reply {
         }
     }
     reply
+}
+
+#[cfg(test)]
+mod tests {
+    use cluster_manager_api::{Attribute, Status};
+
+    use super::*;
+
+    #[test]
+    fn a_viewer_sees_no_private_or_textual_attribute_values() {
+        let attribute = |name: &str, value: &str, is_private: bool| {
+            let value = Some(value.to_owned());
+            (name.to_owned(), Attribute { published: value.clone().filter(|_| !is_private), value })
+        };
+        let all = [
+            attribute("pingd", "100", false),
+            attribute("pin", "4711", true),
+            attribute("token", "s3cret", false),
+        ];
+        let status = Status { attributes: [("a".to_owned(), all.into())].into(), ..Status::default() };
+        let shown = format!("{:?}", redacted(Reply::Status(Box::new(status)), Role::View));
+        assert_eq!(["100", "4711", "s3cret"].map(|value| shown.contains(value)), [true, false, false]);
+    }
 }

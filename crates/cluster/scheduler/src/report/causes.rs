@@ -129,8 +129,11 @@ fn failure(record: &OperationRecord) -> String {
         ExecutionStatus::NotInstalled => "not installed",
         _ => exit_code::describe(record.exit_code),
     };
+    // An agent's output may quote secrets, and every role may read obstacles. A missing agent has no output.
     match &*record.exit_reason {
-        "" => format!("its {action} failed ({result})"),
-        reason => format!("its {action} failed ({result}: {reason})"),
+        reason if record.execution == ExecutionStatus::NotInstalled && !reason.is_empty() => {
+            format!("its {action} failed ({result}: {reason})")
+        }
+        _ => format!("its {action} failed ({result})"),
     }
 }
