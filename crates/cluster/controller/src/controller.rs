@@ -13,8 +13,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_manager_api::{Level, Report, absent_status, as_scheduled};
-use cluster_model::{Configuration, Node, NodeStatus, Status, components, exit_code};
-use cluster_scheduler::{ActionKind, AgentAction, FenceAction, Transition, schedule};
+use cluster_model::{Attributes, Configuration, Node, NodeStatus, Primitive, Status, components, exit_code};
+use cluster_scheduler::{Action, ActionKind, AgentAction, FenceAction, Transition, schedule};
 use units::Instant;
 
 use crate::task::Task;
@@ -56,6 +56,8 @@ pub struct Controller {
     has_quorum: bool,
     /// Primitives, and the level that each must not enter.
     held: BTreeSet<(String, Level)>,
+    /// The same, and what may be active on a member that the current transition fences.
+    waiting: BTreeSet<(String, Level)>,
     current: Option<Progress>,
     /// Aborted transitions that may still have notifications to send.
     aborted: Vec<Progress>,
@@ -85,6 +87,7 @@ impl Controller {
             excluded: BTreeSet::new(),
             has_quorum: true,
             held: BTreeSet::new(),
+            waiting: BTreeSet::new(),
             current: None,
             aborted: Vec::new(),
             transitions: 0,
@@ -181,7 +184,9 @@ impl Controller {
         for mut transition in std::mem::take(&mut self.aborted) {
             self.issue(&mut transition, &HashSet::new(), &mut orders);
             let mut issued = self.members.values().flat_map(Member::issued);
-            if issued.any(|issued| issued.action.0 == transition.number()) || !transition.ready().is_empty() {
+            if issued.any(|issued| issued.action.is_some_and(|(number, _)| number == transition.number()))
+                || !transition.ready().is_empty()
+            {
                 self.aborted.push(transition);
             }
         }
@@ -215,7 +220,42 @@ impl Controller {
         included.flat_map(|(_, member)| member.busy_resources()).map(|id| self.components.of(id)).collect()
     }
 
+    /// After a cleanup, the scheduler takes a resource for stopped unless a probe follows. `resource-discovery` and
+    /// `enable-startup-probes` must not prevent that probe where the resource was active.
+    fn probe_forgotten(&mut self, orders: &mut Vec<Order>) {
+        for (node, member) in self.members.iter_mut().filter(|(name, _)| !self.excluded.contains(*name)) {
+            for resource in
+                member.forgotten().into_iter().filter(|id| self.configuration.primitive(id).is_some())
+            {
+                let task: Task =
+                    Task::Run { resource, action: "monitor".to_owned(), meta: Attributes::new() };
+                let issued: Issued =
+                    Issued { task: task.clone(), expected_code: exit_code::SUCCESS, action: None };
+                orders.push(Order::Task { node: node.clone(), number: member.issue(issued), task });
+            }
+        }
+    }
+
+    /// Pacemaker does not wait for a member's fencing before it moves a resource with `requires=quorum`. Here that
+    /// setting relies on the write lease, which a member still has.
+    fn active_on_condemned(&self, actions: &[Action]) -> BTreeSet<(String, Level)> {
+        let condemned = actions.iter().filter_map(|action| match &action.kind {
+            ActionKind::Fence(fence) if fence.action != "on" => self.latest(&fence.node),
+            _ => None,
+        });
+        let mut active: BTreeSet<(String, Level)> = BTreeSet::new();
+        for (id, instance) in condemned.flat_map(|member| &member.report) {
+            let is_exempt: bool = self.configuration.primitive(id).is_none_or(Primitive::is_fence_device);
+            let levels = [Level::Started, Level::Promoted]
+                .into_iter()
+                .filter(|level| !is_exempt && instance.at_most() >= *level);
+            active.extend(levels.map(|level| (primitive_id(id).to_owned(), level)));
+        }
+        active
+    }
+
     fn schedule(&mut self, now: Time, orders: &mut Vec<Order>) {
+        self.probe_forgotten(orders);
         let mut configuration: Configuration = as_scheduled(&self.configuration);
         if self.members.values().any(Member::is_of_first_release) {
             let primitives =
@@ -238,6 +278,7 @@ impl Controller {
             .map(|at_s| Duration::from_secs(at_s.saturating_sub(now.unix_s).clamp(1, 86_400) as u64));
         let interval = Some(configuration.options.recheck_interval).filter(|interval| !interval.is_zero());
         self.recheck = timer.into_iter().chain(interval).min().map(|delay| now.monotonic + delay);
+        self.waiting = &self.held | &self.active_on_condemned(&actions);
         self.transitions += 1;
         self.current = Some(Progress::new(self.transitions, actions));
         (self.frozen, self.is_outdated, self.has_acted) = (self.busy_components(), false, false);
@@ -261,7 +302,7 @@ impl Controller {
 
     /// Issues the ready actions of a transition, except those in the `frozen` components.
     fn issue(&mut self, transition: &mut Progress, frozen: &HashSet<usize>, orders: &mut Vec<Order>) {
-        let mut gate: Gate<'_> = Gate::new(&self.configuration.options, &self.components, &self.held);
+        let mut gate: Gate<'_> = Gate::new(&self.configuration.options, &self.components, &self.waiting);
         for (node, member) in &self.members {
             member.issued().for_each(|issued| gate.count(node, &issued.task));
         }
@@ -297,7 +338,7 @@ impl Controller {
                     continue;
                 }
                 gate.count(&node, &task);
-                let action: (u64, usize) = (transition.number(), index);
+                let action: Option<(u64, usize)> = Some((transition.number(), index));
                 let number: u64 = member.issue(Issued { task: task.clone(), expected_code, action });
                 orders.push(Order::Task { node, number, task });
             }
@@ -316,9 +357,9 @@ impl Controller {
 
     /// The primitives whose start or promotion is held, or follows one that is.
     pub fn blocked_by_holds(&self) -> BTreeSet<String> {
-        let is_held = |action: &AgentAction| gate::is_held(&self.held, &action.resource, &action.action);
+        let is_held = |action: &AgentAction| gate::is_held(&self.waiting, &action.resource, &action.action);
         let blocked =
-            self.current.iter().filter(|_| !self.held.is_empty()).flat_map(|own| own.downstream(is_held));
+            self.current.iter().filter(|_| !self.waiting.is_empty()).flat_map(|own| own.downstream(is_held));
         let raising = blocked.filter(|action| gate::entered_level(&action.action).is_some());
         raising.map(|action| primitive_id(&action.resource).to_owned()).collect()
     }

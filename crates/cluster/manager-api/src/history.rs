@@ -1,10 +1,11 @@
 //! Turns a node's report into its part of the CIB's status section.
 
 use std::collections::HashMap;
+use std::time::Duration;
 
 use cluster_model::{
-    Agent, Attributes, Configuration, ExecutionStatus, Join, Node, NodeStatus, OperationRecord, Primitive,
-    ResourceHistory, Score, digest, evaluate, exit_code,
+    Agent, Attributes, Configuration, ExecutionStatus, Join, Node, NodeStatus, Operation, OperationRecord,
+    Primitive, ResourceHistory, Score, digest, evaluate, exit_code,
 };
 
 use crate::report::{Condition, Instance, Level, NodeAttributes, OpResult, Report, Verb};
@@ -113,9 +114,9 @@ fn from_summary(
         return None;
     }
     let is_current = |primitive: &&Primitive| is_inactive || fingerprint(primitive) == instance.fingerprint;
-    let digest: String = match primitive.filter(is_current) {
-        Some(primitive) => digest::of(&evaluate(&primitive.parameters, node)),
-        None => "outdated".to_owned(),
+    let digest = |verb: Verb, interval_ms: u64| match primitive.filter(is_current) {
+        Some(primitive) => Some(current_digest(primitive, verb, interval_ms, node)),
+        None => Some("outdated".to_owned()),
     };
     let (verb, exit_code): (Verb, i32) = match (instance.level, instance.condition) {
         (Level::Stopped, Condition::Absent) => (Verb::Monitor, exit_code::INSTALLED),
@@ -129,12 +130,12 @@ fn from_summary(
         call_id: 2,
         exit_code,
         expected_code: Some(if verb == Verb::Monitor { exit_code::NOT_RUNNING } else { exit_code }),
-        digest: Some(digest),
+        digest: digest(verb, 0),
         ..OperationRecord::default()
     };
     let failure: Option<OperationRecord> = instance.failure.as_ref().map(|failure| OperationRecord {
         call_id: if instance.condition == Condition::Good { 1 } else { 3 },
-        digest: last.digest.clone(),
+        digest: digest(failure.operation, failure.interval_ms),
         ..failure_record(failure, instance.level)
     });
     let unknown = || Agent { class: "ocf".to_owned(), provider: None, name: "unknown".to_owned() };
@@ -143,6 +144,14 @@ fn from_summary(
         agent: primitive.map_or_else(unknown, |primitive| primitive.agent.clone()),
         operations: [last].into_iter().chain(failure).collect(),
     })
+}
+
+fn current_digest(primitive: &Primitive, verb: Verb, interval_ms: u64, node: &Attributes) -> String {
+    let operation: Option<&Operation> = primitive.operation(verb.name(), Duration::from_millis(interval_ms));
+    let mut parameters: Attributes = operation.map(|own| evaluate(&own.parameters, node)).unwrap_or_default();
+    parameters.extend(evaluate(&primitive.parameters, node));
+    let timeout: Duration = operation.map_or(Operation::DEFAULT_TIMEOUT, |own| own.timeout);
+    digest::of_operation(&parameters, interval_ms, timeout.as_millis() as u64)
 }
 
 fn failure_record(failure: &OpResult, level: Level) -> OperationRecord {

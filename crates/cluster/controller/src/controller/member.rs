@@ -25,8 +25,8 @@ pub struct MemberReport {
 pub(super) struct Issued {
     pub task: Task,
     pub expected_code: i32,
-    /// The number of its transition, and its index there.
-    pub action: (u64, usize),
+    /// The number of its transition, and its index there. `None` if the controller has added the task.
+    pub action: Option<(u64, usize)>,
 }
 
 /// What a report means for the current transition.
@@ -108,6 +108,15 @@ impl Member {
         reported.chain(self.issued().filter_map(|issued| issued.task.resource()))
     }
 
+    /// The idle resources that were active when their history was deleted.
+    pub fn forgotten(&self) -> Vec<String> {
+        let busy: BTreeSet<&str> = self.busy_resources().collect();
+        let instances = self.latest.iter().flat_map(|latest| &latest.report);
+        let unknown =
+            instances.filter(|(_, own)| own.condition == Condition::Unknown && own.level > Level::Stopped);
+        unknown.map(|(id, _)| id.clone()).filter(|id| !busy.contains(id.as_str())).collect()
+    }
+
     /// Its report, with the tasks that it has not received yet.
     pub fn outlook(&self) -> Option<Report> {
         let mut report: Report = self.latest.as_ref()?.report.clone();
@@ -167,7 +176,7 @@ fn compare(old: &MemberReport, new: &MemberReport, ended: &[Issued]) -> News {
         let id: &str = issued.task.resource().unwrap_or_default();
         let [before, after] = both(id);
         if has_succeeded(issued, before, after) {
-            news.succeeded.push(issued.action);
+            news.succeeded.extend(issued.action);
             foreseen.extend(issued.task.action().filter(|action| *action != "notify").map(|_| id));
         } else {
             news.is_surprising = true;

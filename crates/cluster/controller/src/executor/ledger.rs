@@ -135,18 +135,20 @@ impl Ledger {
         match record.action.as_str() {
             _ if record.interval_ms > 0 => self.recurring.push(record),
             "promote" | "demote" => {
-                // The scheduler compares a promotion's digests too, so they must be those of the start.
-                if let Some(activation) = &self.activation {
-                    (record.digest, record.restart) = (activation.digest.clone(), activation.restart.clone());
-                }
+                // The scheduler compares a promotion's digests too, so they must describe what was started.
+                let names =
+                    self.activation.as_ref().and_then(|own| own.restart.as_ref()).map(|(names, _)| names);
+                self.started.iter().for_each(|started| {
+                    stamp(&mut record, &started.call(&entry.call.action, Duration::ZERO), names)
+                });
                 self.role_change = Some(record);
             }
             "asyncmon" => {}
             _ if is_reload && has_failed => {}
             _ if is_reload => {
-                let start: OperationRecord = self.new_record(&Entry { call: &start_call(entry), ..*entry });
                 for earlier in self.activation.iter_mut().chain(&mut self.role_change) {
-                    (earlier.digest, earlier.restart) = (start.digest.clone(), start.restart.clone());
+                    let call: Call = entry.definition.call(&earlier.action, Duration::ZERO);
+                    stamp(earlier, &call, entry.outcome.restart_parameters.as_ref());
                 }
             }
             _ => (self.activation, self.role_change) = (Some(record), None),
@@ -162,9 +164,6 @@ impl Ledger {
             ("monitor", _, Level::Promoted) => RUNNING_PROMOTED,
             _ => SUCCESS,
         };
-        // The scheduler checks whatever activated the resource against the parameters of its start.
-        let parameters = if interval_ms > 0 { call.parameters.clone() } else { start_call(entry).parameters };
-        let with_digest = |names: &Vec<String>| (names.clone(), digest::for_restart(&parameters, names));
         let ends = call.meta.get("migrate_source").zip(call.meta.get("migrate_target"));
         let mut record: OperationRecord = OperationRecord {
             action: call.action.clone(),
@@ -176,10 +175,9 @@ impl Ledger {
             changed_s: Some(entry.began_s),
             took_ms: entry.took.as_millis() as u64,
             migration: ends.map(|(source, target)| (source.clone(), target.clone())),
-            digest: Some(digest::of_operation(&parameters, interval_ms, call.timeout.as_millis() as u64)),
-            restart: outcome.restart_parameters.as_ref().filter(|_| interval_ms == 0).map(with_digest),
             ..OperationRecord::default()
         };
+        stamp(&mut record, call, outcome.restart_parameters.as_ref().filter(|_| interval_ms == 0));
         if has_failed(&record) {
             record.exit_reason.clone_from(&outcome.reason);
         }
@@ -237,8 +235,11 @@ impl Ledger {
     }
 }
 
-fn start_call(entry: &Entry<'_>) -> Call {
-    entry.definition.call("start", Duration::ZERO)
+/// Sets a record's digests. `restart_names` are the parameters that a reload cannot change.
+fn stamp(record: &mut OperationRecord, call: &Call, restart_names: Option<&Vec<String>>) {
+    record.digest =
+        Some(digest::of_operation(&call.parameters, record.interval_ms, call.timeout.as_millis() as u64));
+    record.restart = restart_names.map(|names| (names.clone(), digest::for_restart(&call.parameters, names)));
 }
 
 fn is_probe(record: &OperationRecord) -> bool {

@@ -115,3 +115,26 @@ fn a_failure_expires_without_any_event() {
     assert_eq!(cluster.settle(), ["stop r on b", "start r on a"]);
     assert_eq!(cluster.executors["a"].report()["r"].failures, 0);
 }
+
+#[test]
+fn nothing_leaves_a_member_before_it_is_fenced() {
+    let text = "primitive power stonith:fence_test\nprimitive app ocf:test:a meta requires=quorum";
+    let mut cluster = Cluster::new(&format!("{text}\nlocation l app 100: a"));
+    cluster.settle();
+    cluster.configure(&format!("{text}\nlocation l app 100: b"));
+    cluster.settle_except("stop app on a");
+    cluster.finish("stop app on a", Some(1));
+    assert!(!cluster.settle().concat().contains("start app"));
+}
+
+#[test]
+fn a_cleanup_neither_duplicates_nor_restarts_an_active_resource() {
+    let text = "primitive r ocf:test:a meta resource-stickiness=100 op start op_params extra=1
+        property enable-startup-probes=false";
+    let mut cluster = Cluster::new(&format!("{text}\nlocation l r 10: b"));
+    assert_eq!(cluster.settle(), ["start r on b"]);
+    cluster.configure(&format!("{text}\nlocation l r 10: a"));
+    cluster.executors.get_mut("b").unwrap().clean_up(None, crate::harness::at(0));
+    assert_eq!(cluster.running(), ["probe r on b"]);
+    assert!(cluster.settle().is_empty());
+}
