@@ -4,6 +4,7 @@ pub mod app_requests;
 mod completion;
 mod conflicts;
 pub mod disk_ops;
+pub mod final_flush;
 mod flush;
 pub mod fragment;
 mod io_error;

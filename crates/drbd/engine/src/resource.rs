@@ -215,7 +215,9 @@ impl Resource {
         self.acknowledge_epochs();
         for &volume in &volumes {
             self.complete_held_writes(volume);
+            self.issue_final_flush(volume);
         }
+        self.start_handshake_if_ready();
         self.finish_demotion();
         for &volume in &volumes {
             self.write_superblock(volume);

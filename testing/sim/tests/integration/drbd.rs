@@ -49,6 +49,8 @@ const REGRESSION_SEEDS: &[u64] = &[
     6121560,
     // A source had agreed to a disconnect, and a late resync acknowledgement cleared the bit of a newer write.
     11377424,
+    // A peer reconnected while I/O was suspended for fencing, and lost its power before it had flushed.
+    11415546,
 
     // --- False or missed split brains ---
     // A source crashed before its sync UUID was durable.

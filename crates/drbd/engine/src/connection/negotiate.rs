@@ -42,14 +42,19 @@ pub(crate) fn protocol_packet(options: &NetOptions, params: ConnectParams) -> Pr
 }
 
 impl Resource {
-    /// Starts the handshake once both sockets have been open for `socket-check-timeout`.
+    /// Starts the handshake once both sockets have been open for `socket-check-timeout`, and the writes of the
+    /// previous connection are durable.
     pub(crate) fn start_handshake_if_ready(&mut self) {
         let check_timeout: Duration = tenths(self.connection.options().socket_check_timeout_ds);
+        let must_wait: bool = self.awaits_final_flush();
         let Self { connection, ctx, .. } = self;
         if !connection.sockets.is_complete() || connection.handshake.stage() != HandshakeStage::Sockets {
             return connection.handshake.cancel_socket_check();
         }
         connection.dialer.cancel_retry();
+        if must_wait {
+            return connection.handshake.cancel_socket_check();
+        }
         if !connection.handshake.check_sockets(ctx.now, check_timeout) {
             return;
         }

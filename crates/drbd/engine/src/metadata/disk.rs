@@ -9,6 +9,7 @@ use crate::event::Tag;
 use crate::metadata::activity_log::ActivityLog;
 use crate::metadata::generations::Generations;
 use crate::metadata::superblock_sync::SuperblockSync;
+use crate::request::final_flush::FinalFlush;
 
 /// The number of sectors that one bitmap bit covers.
 pub const BLOCK_SECTORS: u64 = 8;
@@ -48,6 +49,7 @@ pub struct Disk {
     crashed_primary: bool,
     negotiated: D,
     pub sync: SuperblockSync,
+    pub final_flush: FinalFlush,
 }
 
 impl Disk {
@@ -78,6 +80,7 @@ impl Disk {
             crashed_primary,
             negotiated,
             sync: SuperblockSync::dirty(),
+            final_flush: FinalFlush::Done,
         }
     }
 

@@ -32,6 +32,7 @@ impl Resource {
                 self.release_gate(volume, range);
             }
             DiskOpKind::EpochFlush { incarnation } => self.epoch_flush_done(volume, incarnation, outcome),
+            DiskOpKind::FinalFlush => self.final_flush_done(volume, tag, outcome),
             DiskOpKind::ActivityLog => self.activity_log_written(volume, outcome),
             DiskOpKind::SuperBlock(version) => self.superblock_written(volume, version, outcome),
             DiskOpKind::BitmapPages | DiskOpKind::FreshActivityLog => {

@@ -54,6 +54,8 @@ pub enum DiskOpKind {
         /// of a newer connection.
         incarnation: u64,
     },
+    /// Flushes the unconfirmed writes of a lost connection.
+    FinalFlush,
     /// Writes an activity log transaction.
     ActivityLog,
     /// Writes the DRBD metadata superblock. The number identifies which in-memory version of it is being

@@ -92,6 +92,27 @@ fn a_late_resync_acknowledgement_does_not_clear_the_bit_of_a_newer_write() {
     assert_eq!((pair.state(0).0, out_of_sync(&pair)), (C::TearDown, before));
 }
 
+/// A Primary that was suspended for fencing would take the acknowledged write for safe.
+#[test]
+fn a_node_flushes_the_writes_of_a_lost_connection_before_it_reconnects() {
+    let mut pair: Pair = Pair::in_sync(1);
+    settle(&mut pair);
+    write(&mut pair, 0, 8);
+    pair.until_holds(|pair| !pair.completed.is_empty());
+    pair.hung = Some(1);
+    pair.sent.clear();
+    let socket = pair.nodes[1].data.expect("the nodes are connected");
+    pair.handle(1, Event::Closed { socket });
+    let offers = |pair: &Pair, node: usize| {
+        pair.sent.iter().any(|(n, packet)| *n == node && matches!(packet, Packet::ConnectionFeatures(_)))
+    };
+    pair.until_holds(|pair| offers(pair, 0));
+    settle(&mut pair);
+    assert!(!offers(&pair, 1));
+    pair.hung = None;
+    pair.until((C::Connected, D::UpToDate, D::UpToDate));
+}
+
 /// Returns a diskless Primary that lost its peer while a flush waited for it. `policy` is the value of
 /// `on-no-data-accessible`.
 fn flush_without_data(policy: u32) -> Pair {
