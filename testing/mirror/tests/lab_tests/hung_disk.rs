@@ -48,6 +48,19 @@ fn a_disk_that_hangs_is_let_go_without_io_uring() {
     hang_and_detach(&pair);
 }
 
+#[test]
+fn a_primary_without_data_fails_flushes_and_can_be_demoted() {
+    if !can_run("a_primary_without_data_fails_flushes_and_can_be_demoted") {
+        return;
+    }
+    let pair: Pair = Pair::mirrored(PairOptions::small("nodata"), MIRROR_LOAD);
+    pair.lab.inside("drbd0", &format!("drbdadm detach r0 && {WRITE} && sync /dev/drbd0"));
+    pair.lab.inside("drbd1", "drbdadm disconnect --force r0");
+    pair.await_state("drbd0", "WFConnection", "Primary/Unknown", "Diskless/DUnknown");
+    pair.lab.inside("drbd0", "! sync /dev/drbd0");
+    pair.lab.inside("drbd0", "drbdadm secondary r0");
+}
+
 fn hang_and_detach(pair: &Pair) {
     let lab = &pair.lab;
     lab.fault(&["volume", "drbd0", "hang"]);
