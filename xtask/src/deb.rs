@@ -100,9 +100,10 @@ fn place(path: &Path) -> anyhow::Result<PathBuf> {
     Ok(Path::new("lib/lockstep").join(product).join(path))
 }
 
-/// Whether a file replaces one of Pacemaker's tools, which pcs runs from /usr/sbin.
+/// Whether a file replaces a tool of Pacemaker or Corosync, which pcs runs from /usr/sbin.
 fn is_called_by_pcs(path: &Path) -> bool {
-    let prefixes: [&str; 5] = ["sbin/crm_", "sbin/crmadmin", "sbin/cibadmin", "sbin/attrd_", "sbin/stonith_"];
+    let prefixes: [&str; 6] =
+        ["sbin/corosync-", "sbin/crm_", "sbin/crmadmin", "sbin/cibadmin", "sbin/attrd_", "sbin/stonith_"];
     prefixes.iter().any(|prefix| path.to_string_lossy().starts_with(prefix))
 }
 

@@ -25,7 +25,7 @@ mod dlm_tool;
 mod explain;
 mod fence_openstack;
 mod fencing;
-pub mod manager;
+mod manager;
 pub mod ocf;
 mod quorumtool;
 mod refused_options;

@@ -78,6 +78,9 @@ pub struct CommandLine {
     /// Print only scores and utilization
     #[arg(short = 'Q', long)]
     pub quiet: bool,
+    /// No effect: pending actions are always shown
+    #[arg(short = 'j', long = "pending")]
+    _pending: bool,
     /// Show node ids and each clone instance
     #[arg(short = 'V', long, action = ArgAction::Count)]
     pub verbose: u8,

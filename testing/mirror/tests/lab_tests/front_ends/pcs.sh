@@ -1,5 +1,6 @@
 # The active/passive cluster of "Clusters from Scratch".
 shows 'Online: \[ drbd0 drbd1 \]' pcs status
+shows 'drbd0 \(local\)' pcs status corosync
 pcs property set stonith-enabled=false
 pcs cluster verify --full
 pcs resource create ClusterIP ocf:heartbeat:IPaddr2 ip=172.16.16.99 cidr_netmask=24 op monitor interval=30s
