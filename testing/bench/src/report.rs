@@ -106,15 +106,13 @@ impl Report {
             machine.date
         );
         let rounds = self.rows.iter().map(|row| row.round + 1);
-        println!(
-            "medians of {} rounds of {} s\n",
-            rounds
-                .chain(self.beside.iter().map(|row| row.ours.len()))
-                .chain(self.races.iter().map(Race::rounds))
-                .max()
-                .unwrap_or(0),
-            self.seconds
-        );
+        let rounds = rounds
+            .chain(self.beside.iter().map(|row| row.ours.len()))
+            .chain(self.races.iter().map(Race::rounds));
+        match rounds.max() {
+            Some(rounds) => println!("medians of {rounds} rounds of {} s\n", self.seconds),
+            None => println!(),
+        }
         let is_measured = |work: &&Workload| self.rows.iter().any(|row| row.work == work.name);
         for work in WORKLOADS.iter().chain([&WRITE_16]).filter(is_measured) {
             println!("{}", work.name);

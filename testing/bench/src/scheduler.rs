@@ -60,8 +60,12 @@ fn measure(mut command: Command) -> anyhow::Result<(f64, Vec<String>)> {
 }
 
 fn compare(name: &str, file: &Path, rounds: usize, report: &mut Report) -> anyhow::Result<()> {
-    let figure =
-        |who: &str, goal| Figure { what: format!("{name}: {who}"), unit: "s", goal, values: Vec::new() };
+    let figure = |who: &str, goal| Figure {
+        what: format!("{name}: {who}, median of {rounds}"),
+        unit: "s",
+        goal,
+        values: Vec::new(),
+    };
     let (mut own, mut other): (Figure, Figure) =
         (figure("Lockstep", Some(Goal::AtMost(SECONDS_MAX))), figure("Pacemaker", None));
     let mut differing: usize = 0;

@@ -6,6 +6,7 @@ use cluster_model::{CloneSet, Primitive, Role, TargetRole};
 use cluster_scheduler::{Change, Placement, ResourceState, Transition, schedule};
 
 use super::outline::Item;
+use super::resources::natural_key;
 use super::snapshot::Snapshot;
 use super::view::{View, primitives};
 
@@ -52,7 +53,8 @@ fn shortfall(
     instances: &[&ResourceState],
 ) -> Option<Shortfall> {
     let is_reachable = |name: &String| view.node(name).is_some_and(|node| node.is_online);
-    let running = || instances.iter().filter(|instance| instance.running_on.iter().any(is_reachable));
+    let running =
+        || instances.iter().filter(|own| own.role > Role::Stopped && own.running_on.iter().any(is_reachable));
     let available =
         view.state.nodes.iter().filter(|node| node.is_online && !node.is_standby && !node.is_ping);
     let target: TargetRole = primitive.options.target_role;
@@ -93,14 +95,20 @@ fn reported(snapshot: &Snapshot, primitive: &Primitive, instances: &[&ResourceSt
 fn scheduled(transition: &Transition, instances: &[&ResourceState], shortfall: Shortfall) -> Option<String> {
     let name: &str = &instances.first()?.name;
     let placements: Vec<&Placement> = transition.placements.iter().filter(|own| own.name == name).collect();
-    let is_idle =
-        |node: &&String| !instances.iter().any(|own| own.running_on.contains(node) && !own.is_failed);
+    let is_sound = |own: &&&ResourceState| own.role > Role::Stopped && !own.is_failed;
+    let lacks_instance = |node: &String| {
+        let running: usize =
+            instances.iter().filter(is_sound).filter(|own| own.running_on.contains(node)).count();
+        running < placements.iter().filter(|own| own.node.as_ref() == Some(node)).count()
+    };
     let is_due = |placement: &&&Placement| match shortfall {
         Shortfall::NotPromoted => placement.role == Role::Promoted,
-        _ => placement.role > Role::Stopped && placement.node.as_ref().filter(is_idle).is_some(),
+        _ => placement.role > Role::Stopped && placement.node.as_ref().is_some_and(lacks_instance),
     };
     let due = placements.iter().filter(is_due).filter(|placement| placement.obstacle.is_none());
-    let due: Vec<&str> = due.filter_map(|placement| placement.node.as_deref()).collect();
+    let mut due: Vec<&str> = due.filter_map(|placement| placement.node.as_deref()).collect();
+    due.sort_by_cached_key(|node| natural_key(node));
+    due.dedup();
     if !due.is_empty() {
         let verb: &str = if shortfall == Shortfall::NotPromoted { "be promoted" } else { "start" };
         let fenced = transition.changes.iter().filter_map(|change| match change {
@@ -117,7 +125,7 @@ fn scheduled(transition: &Transition, instances: &[&ResourceState], shortfall: S
         Shortfall::TooFew => placement.role == Role::Stopped,
         Shortfall::NotPromoted => placement.role > Role::Stopped,
     };
-    placements.iter().filter(is_relevant).find_map(|placement| placement.obstacle.clone())
+    placements.iter().filter(is_relevant).chain(&placements).find_map(|placement| placement.obstacle.clone())
 }
 
 /// Primitives with the same reason share a line.

@@ -128,3 +128,23 @@ fn the_tutorial_gets_the_format_of_2013() {
         assert!(text.contains(part), "{part} is missing in\n{text}");
     }
 }
+
+#[test]
+fn a_unique_instance_that_joins_another_has_a_reason() {
+    let unique = cib(|configuration| {
+        let clone =
+            configuration.child_mut("resources").children.iter_mut().find(|own| own.id() == "everywhere");
+        let clone = clone.unwrap();
+        clone.set_pair("meta_attributes", "globally-unique", Some("true"));
+        clone.set_pair("meta_attributes", "clone-node-max", Some("3"));
+    });
+    let mut status = status(&unique, &[A]);
+    let report = status.reports.get_mut("a").unwrap();
+    let instance = report.remove("ping").unwrap();
+    report.insert("ping:0".to_owned(), instance);
+    let text = status_text(
+        &snapshot(status),
+        &Options { resources: Some(vec!["ping".to_owned()]), ..Options::full() },
+    );
+    assert!(text.contains("* ping: about to start on a\n"), "{text}");
+}
