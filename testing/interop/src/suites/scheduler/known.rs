@@ -1,4 +1,4 @@
-//! The seeds below 1000 on which Lockstep and Pacemaker 2.1.5 differ. All others agree.
+//! The seeds below 1000 on which Lockstep and Pacemaker 2.1.5 differ. The other 967 agree.
 //!
 //! Any other difference fails the suite, and so does a seed of this list that agrees.
 
@@ -20,6 +20,7 @@ const DIFFERENCES: &[(&str, &[u64])] = &[
         "Pacemaker runs a clone nowhere if its exclusive discovery is limited to the promoted role",
         &[229, 554],
     ),
+    ("Pacemaker stops a group although a blocked member of another group depends on it", &[755]),
     ("Pacemaker ignores a location rule with role=Started", &[104]),
     ("when a clone restarts, Pacemaker does not stop a group that must stop after it", &[177]),
     ("Pacemaker ignores clone-min in an order of sets", &[262]),
