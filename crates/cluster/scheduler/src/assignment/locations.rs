@@ -122,7 +122,7 @@ impl<'a> Assigner<'_, 'a> {
         let stickiness: Score = own.options.stickiness.unwrap_or(Score::new(own.instance.is_some().into()));
         if let [node] = own.running_on[..]
             && own.is_managed
-            && stickiness != Score::ZERO
+            && stickiness > Score::ZERO
             && own.scores.get(node).is_some()
         {
             self.add_score(primitive, node, stickiness, Cause::Stickiness);
