@@ -2,7 +2,7 @@
 
 use gluster_format::Gfid;
 use gluster_format::dict::Value;
-use gluster_format::fop::{Lookup, PrePost, Reply, Request};
+use gluster_format::fop::{Lookup, PrePost, Reply, Request, RmDir};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
@@ -114,6 +114,15 @@ impl Replicate {
             })
         };
         self.call(bricks, caller, &[], request).await
+    }
+
+    /// Removes a directory from the bricks that have it empty and without a gfid. Such a copy may carry the
+    /// MDS mark, but has missed every change since its MKDIR, so it must be made again and not adopted.
+    pub async fn remove_half_made_directory(&self, caller: &Caller<'_>, parent: Gfid, name: &[u8]) {
+        let lookups: Replies = self.call_lookup(self.up(), caller, Loc::Name(parent, name)).await;
+        let removal = |_| Request::RmDir(RmDir { parent, name: name.into(), ..RmDir::default() });
+        // A directory with contents was put on the brick by hand. It stays, and gets a gfid.
+        self.call(lookups.failed_with(Errno::NODATA), caller, &[], removal).await;
     }
 
     /// Decodes the successful replies. Fails with ENOTCONN unless a quorum has replied.

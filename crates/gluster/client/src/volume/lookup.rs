@@ -120,6 +120,7 @@ impl Volume {
             if directory.is_some_and(|gfid| all().any(|other| other.gfid != gfid)) {
                 return self.remove_conflicting_directory((parent, name), &found).await;
             }
+            let is_elsewhere: bool = directory.is_some();
             for at in (0..found.len()).filter(|at| matches!(found[*at], Err(Errno::NODATA))) {
                 if directory.is_none() && !is_complete(&found) {
                     return Err(Errno::NOTCONN);
@@ -137,6 +138,9 @@ impl Volume {
                 let replicate = &self.subvolumes[at];
                 if replicate.snapshot_connections().connections.contains(&None) {
                     return Err(Errno::NOTCONN);
+                }
+                if is_elsewhere {
+                    replicate.remove_half_made_directory(&dht_caller(), parent, name).await;
                 }
                 replicate
                     .call(replicate.snapshot_connections().still_connected(), &dht_caller(), &[], request)

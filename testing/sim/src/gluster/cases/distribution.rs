@@ -146,3 +146,11 @@ fn of_two_directories_that_move_into_each_other_one_does() {
         );
     }
 }
+
+#[test]
+fn a_half_made_copy_of_a_directory_does_not_hide_a_later_attribute() {
+    check(
+        &volume(2, Single),
+        "c0 Mkdir e; on c1>b1 Lookup #0/e: cut b0 c1; c1 Stat e; power b0; mend; c1 SetXattr #1",
+    );
+}
