@@ -191,6 +191,7 @@ pub const NEEDS: &[Need] = &[
             "libcap2-bin",
             "groff-base",
             "libxml2-utils",
+            "postgresql",
             "zsh",
             "fish",
             "pcs",

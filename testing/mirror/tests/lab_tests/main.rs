@@ -1,6 +1,8 @@
 //! Tests that boot lab servers. They need root.
 
 mod cluster;
+mod cluster_agents;
+mod cluster_fencing;
 mod cluster_resources;
 mod daemon;
 mod device;
