@@ -322,8 +322,13 @@ impl Controller {
                     transition.take(index);
                     continue;
                 };
+                // The end of an unfencing that is in progress ends this transition.
+                let is_unfencing = |task: &Task| matches!(task, Task::Unfence { .. });
+                let mut issued = self.members.get(&node).into_iter().flat_map(Member::issued);
+                let is_repeated: bool = is_unfencing(&task) && issued.any(|own| is_unfencing(&own.task));
+                drop(issued);
                 let is_frozen: bool =
-                    task.resource().is_some_and(|id| frozen.contains(&self.components.of(id)));
+                    is_repeated || task.resource().is_some_and(|id| frozen.contains(&self.components.of(id)));
                 let Some(member) =
                     self.members.get_mut(&node).filter(|_| !is_frozen && gate.admits(&node, &task))
                 else {
