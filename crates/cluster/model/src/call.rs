@@ -74,17 +74,26 @@ impl Definition {
         let operation: &Operation = self.primitive.operation(action, interval).unwrap_or(&default);
         let mut parameters: Attributes = evaluate(&operation.parameters, &self.node);
         parameters.extend(self.parameters());
+        // As in Pacemaker, a probe without an `<op>` of its own has the timeout of the most frequent monitor.
+        let monitors =
+            self.primitive.operations.iter().filter(|own| own.name == "monitor" && own.id.is_some());
+        let is_implicit_probe: bool = action == "monitor" && operation.id.is_none();
+        let timeout: Duration = monitors
+            .filter(|_| is_implicit_probe)
+            .min_by_key(|own| own.interval)
+            .unwrap_or(operation)
+            .timeout;
         let mut meta: Attributes = self.meta.clone();
         meta.extend(with_underscores(&operation.meta));
         meta.insert("name".to_owned(), action.to_owned());
         meta.insert("interval".to_owned(), interval.as_millis().to_string());
-        meta.insert("timeout".to_owned(), operation.timeout.as_millis().to_string());
+        meta.insert("timeout".to_owned(), timeout.as_millis().to_string());
         Call {
             resource: self.id.clone(),
             agent: self.primitive.agent.clone(),
             action: action.to_owned(),
             interval,
-            timeout: operation.timeout,
+            timeout,
             parameters,
             meta,
         }

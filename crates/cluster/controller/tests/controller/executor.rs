@@ -114,3 +114,12 @@ fn a_stopped_resource_is_probed_again_after_its_removal_or_with_another_agent() 
         cluster.settle();
     }
 }
+
+#[test]
+fn a_probe_has_the_timeout_of_the_most_frequent_monitor() {
+    let mut cluster = Cluster::new(
+        "primitive r ocf:test:a op monitor interval=60s timeout=5s op monitor interval=10s timeout=90s",
+    );
+    cluster.running();
+    assert_eq!(cluster.call("probe r on a").timeout, Duration::from_secs(90));
+}
