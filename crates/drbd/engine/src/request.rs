@@ -9,6 +9,7 @@ mod flush;
 pub mod fragment;
 mod io_error;
 mod locking;
+mod parked_writes;
 mod peer_read;
 pub mod peer_requests;
 pub mod peer_write;

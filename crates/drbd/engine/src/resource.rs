@@ -199,6 +199,7 @@ impl Resource {
         self.process_deferred_packets();
         for &volume in &volumes {
             self.complete_withheld(volume);
+            self.resume_parked_writes(volume);
             self.start_queued_requests(volume);
             self.write_activity_log(volume);
             self.exchange_bitmap_if_due(volume);

@@ -51,6 +51,8 @@ const REGRESSION_SEEDS: &[u64] = &[
     11377424,
     // A peer reconnected while I/O was suspended for fencing, and lost its power before it had flushed.
     11415546,
+    // A write bypassed a Primary's Negotiating disk, which then failed with the only record of it.
+    11612903,
 
     // --- False or missed split brains ---
     // A source crashed before its sync UUID was durable.
@@ -79,6 +81,8 @@ const REGRESSION_SEEDS: &[u64] = &[
     3003033,
     // With protocol B, the NegAck for one packet of a write was taken for a protocol error.
     4063675,
+    // A detaching source answered the target's state, and the target started a second handshake.
+    11612956,
 
     // --- Errors in the simulation's own model or administrator ---
     // The administrator did not demote or disconnect before an attach, as upstream requires.

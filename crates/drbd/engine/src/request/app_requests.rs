@@ -63,6 +63,8 @@ pub struct AppRequests {
     queued: VecDeque<QueuedRequest>,
     writes: BTreeMap<IoRequestId, AppWrite>,
     fragments: BTreeMap<Tag, WriteFragment>,
+    /// Fragments that wait until the local disk is usable or gone.
+    parked: Vec<Tag>,
     /// Finished writes that may not complete while I/O is suspended or the write lease has expired.
     withheld: Vec<IoRequestId>,
     reads: BTreeMap<Tag, AppRead>,
@@ -145,6 +147,14 @@ impl AppRequests {
     /// Marks the protocol A fragments that waited for the send queue as replicated, and returns them.
     pub fn send_queue_drained(&mut self) -> Vec<Tag> {
         self.fragments.iter_mut().filter_map(|(&tag, f)| f.send_queue_drained().then_some(tag)).collect()
+    }
+
+    pub fn park(&mut self, tag: Tag) {
+        self.parked.push(tag);
+    }
+
+    pub fn take_parked(&mut self) -> Vec<Tag> {
+        std::mem::take(&mut self.parked)
     }
 
     pub fn frozen_fragments(&self) -> Vec<Tag> {

@@ -190,6 +190,10 @@ impl WriteFragment {
         if piece.end() == self.range.end() { self.extents.clone() } else { Vec::new() }
     }
 
+    pub fn has_extents(&self) -> bool {
+        !self.extents.is_empty()
+    }
+
     /// Drops the extent references, because the disk and its activity log are gone.
     pub fn clear_extents(&mut self) {
         self.extents.clear();
@@ -198,12 +202,11 @@ impl WriteFragment {
     /// Marks this fragment of an application write as started, and returns whether it goes to the local disk.
     ///
     /// It goes there only if it holds activity log extents, which requires that a disk was attached when it
-    /// passed the resync gate. A disk that was attached since then, or is still Negotiating, misses this
-    /// write and must get it by resync.
+    /// passed the resync gate. An attached disk that misses this write must get it by resync.
     pub fn start(&mut self, now: Instant, has_usable_disk: bool) -> bool {
         self.started = true;
         self.started_at = now;
-        let is_local: bool = has_usable_disk && !self.extents.is_empty();
+        let is_local: bool = has_usable_disk && self.has_extents();
         if is_local {
             self.local = IoState::Pending;
         }

@@ -102,6 +102,9 @@ impl Resource {
 
     /// Submits a write fragment to the local disk and sends it to the peer.
     pub(crate) fn start_fragment(&mut self, volume: u16, tag: Tag) {
+        if self.park_if_unlogged(volume, tag) {
+            return;
+        }
         let is_fencing: bool = self.waits_for_peer();
         let Self { devices, ctx, connection, frozen, .. } = self;
         let Some(device) = devices.get_mut(&volume) else { return };

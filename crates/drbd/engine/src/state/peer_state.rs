@@ -253,6 +253,9 @@ impl Resource {
         if ns.disk == D::Failed {
             self.drop_disk(volume);
         }
+        // The peer's state can overtake its consent to a detach. A reply would present the disk as usable again,
+        // and the peer would start a second handshake.
+        let is_detach_agreed: bool = word.pdsk() == D::Failed && self.is_detaching(volume);
         // A target whose source finished first has only the sync UUID, which is about to become obsolete, so
         // it sends nothing. (Upstream sends that UUID, and the source adopts it if it later becomes a
         // target.)
@@ -260,7 +263,8 @@ impl Resource {
             && ns.conn > C::Connected
             && !matches!(ns.conn, C::SyncTarget | C::PausedSyncT)
             && word.conn() <= C::Connected
-            && word.disk() != D::Negotiating;
+            && word.disk() != D::Negotiating
+            && !is_detach_agreed;
         if must_notify_peer {
             let Self { devices, ctx, connection, .. } = self;
             if let Some(device) = devices.get_mut(&volume) {

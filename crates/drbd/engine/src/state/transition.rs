@@ -324,6 +324,7 @@ impl Resource {
         for tag in waiting.into_iter().chain(admitted) {
             self.extents_acquired(volume, tag);
         }
+        self.resume_parked_writes(volume);
         if self.connection.peer_epochs.has_unconfirmed_writes() {
             // The peer's writes can no longer be flushed. Its barriers must not be confirmed, but its flushes
             // must not wait forever. Losing the connection makes it mark those writes out of sync.
