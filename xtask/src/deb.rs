@@ -18,7 +18,7 @@ const PRODUCTS: &[(&str, &[&str])] = &[
     ("drbd", &["drbd"]),
     ("gfs2", &["gfs2"]),
     ("gluster", &["gluster", "glfs"]),
-    ("cluster", &["corosync", "cman", "dlm", "crm", "cib", "fence", "attrd"]),
+    ("cluster", &["corosync", "cman", "dlm", "crm", "cib", "fence", "attrd", "stonith"]),
     ("lab", &["nova"]),
 ];
 
