@@ -267,7 +267,7 @@ fn services_are_resources_of_the_cluster() {
     lab.wait_until(
         TIMEOUT,
         "a",
-        "crm status | grep -q \"site 1s-interval monitor on a returned 'not running' (failed)\" && systemctl is-active site",
+        "crm status | grep -q \"site 1s-interval monitor on a returned 'not running' (failed (signal))\" && systemctl is-active site",
     );
     lab.inside("a", "crm resource stop site");
     lab.wait_until(TIMEOUT, "a", "crm status | grep -q 'site.*Stopped' && ! systemctl is-active site");

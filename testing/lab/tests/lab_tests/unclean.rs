@@ -148,7 +148,7 @@ fn a_crashed_daemon_finds_what_it_was_starting() {
     lab.wait_until(TIMEOUT, "b", "crm status | grep -q 'Online: . a b c'");
     lab.inside("a", "sleep 0.5; rm /run/slow");
     lab.wait_until(TIMEOUT, "b", "crm status | grep -q 'db.*Started a'");
-    assert_eq!(lab.inside("a", "grep -v monitor /run/calls"), "start\n");
+    assert_eq!(lab.inside("a", "grep -v -e monitor -e meta-data /run/calls"), "start\n");
     lab.inside("b", "! grep start /run/calls");
 }
 

@@ -41,7 +41,7 @@ const COMMANDS: &[(&str, &str, i32)] = &[
     ("operate", "crm -w resource restart app", 1),
     ("operate", "crm resource move app node", 1),
     ("operate", "crm node online", 1),
-    ("admin", "crm configure property maintenance-mode=false", 1),
+    ("admin", "crm configure property dc-deadtime=21s", 1),
     ("admin", "dlm_tool join space", 1),
     ("view", "gluster volume info", 1),
     ("view", "gluster volume status v", 1),

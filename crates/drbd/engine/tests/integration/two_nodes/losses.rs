@@ -184,9 +184,9 @@ fn a_write_that_starts_while_suspended_for_fencing_reaches_the_peer() {
 }
 
 /// A write on a diskless Primary waits for an overlapping one until a newly attached disk is Negotiating. The
-/// peer applies the write and assumes that the new disk gets it too, which it does not.
+/// peer would assume that the new disk gets the write too, so the write must wait until that is true.
 #[test]
-fn a_write_that_a_new_disk_does_not_see_is_synced_to_it() {
+fn a_write_waits_for_a_new_disk_instead_of_bypassing_it() {
     let mut pair = Pair::in_sync(1);
     settle(&mut pair);
     let uuids = pair.nodes[0].engine.status().devices[0].uuids;
@@ -216,12 +216,14 @@ fn a_write_that_a_new_disk_does_not_see_is_synced_to_it() {
         let Some(PendingEvent::Io(tag)) = pair.nodes[1].due.remove(io) else { unreachable!() };
         pair.handle(1, Event::IoDone { tag, outcome: Ok(()) });
     }
-    while !has_sent(&pair, 0, |packet| matches!(packet, Packet::Data(_))) {
+    let has_sent_write = |pair: &Pair| has_sent(pair, 0, |packet| matches!(packet, Packet::Data(_)));
+    for _ in 0..1000 {
         pair.step(0);
     }
-    assert_eq!(pair.state(0).1, D::Negotiating);
-    assert_eq!(pair.nodes[0].engine.status().devices[0].counters.out_of_sync_kib, 4);
+    assert_eq!((pair.state(0).1, has_sent_write(&pair)), (D::Negotiating, false));
     pair.hung = None;
+    pair.until_holds(has_sent_write);
+    assert!(pair.state(0).1 > D::Negotiating);
     pair.until((C::Connected, D::UpToDate, D::UpToDate));
 }
 

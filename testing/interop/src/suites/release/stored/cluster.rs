@@ -30,6 +30,11 @@ const CONFIGURATION: &str = "cibadmin -Q | sed -n '/<configuration>/,/<.configur
 const CORRECTIONS: &str = r#"s/id="2-instance_attributes/id="nodes-2/
     /<rsc_order /s/ score="INFINITY"\(.*\)\/>/\1 kind="Mandatory"\/>/"#;
 
+/// A sed script that swaps two settings of the fixture, which have been implemented since, for unsupported ones.
+/// Release 0432d6f stored any of the four unchanged.
+const STILL_UNSUPPORTED: &str = r#"s/on-fail="standby"/on-fail="restart-container"/
+    s/name="multiple-active" value="block"/name="isolation" value="true"/"#;
+
 /// The highest cluster membership sequence number that this lab server has stored on disk.
 fn last_view(server: Server<'_>) -> u64 {
     let number: String =
@@ -116,19 +121,23 @@ END"
 
 fn check_unsupported(site: &Site) {
     let (a, b) = (site.server("a"), site.server("b"));
+    for node in [a, b] {
+        node.run(&format!("sed -i '{STILL_UNSUPPORTED}' /var/lib/pacemaker/cib/cib.xml"));
+    }
+    a.run(&format!("sed -i '{STILL_UNSUPPORTED}' {RECORDED}/configuration"));
     cluster::start_all(site);
-    // Ignoring `on-fail` is safe enough to run the resource. Ignoring `multiple-active` is not.
+    // Ignoring `on-fail` is safe enough to run the resource. Ignoring `isolation` is not.
     await_services(a, "1d 2d");
     assert_recorded(a, "configuration", CONFIGURATION);
-    a.wait_for("lockstep status || test $? -le 2", &["on-fail", "multiple-active"]);
+    a.wait_for("lockstep status || test $? -le 2", &["on-fail", "isolation"]);
     b.run("crm -w node standby a");
     await_services(b, "1d 2d");
     b.run(
         "crm -w configure property maintenance-mode=true; crm -w configure property maintenance-mode=false",
     );
 
-    b.run("crm configure show guarded held | sed 's/ on-fail=standby//; s/=block/=stop_start/' > /root/repaired");
+    b.run("crm configure show guarded held | sed 's/ on-fail=restart-container//; s/isolation=true/multiple-active=block/' > /root/repaired");
     b.run("crm -w configure load update /root/repaired; crm configure verify; crm -w node online a");
     await_services(a, "1d 2d 3d");
-    a.wait("test $({ lockstep status || true; } | grep -c -e on-fail -e multiple-active) = 0");
+    a.wait("test $({ lockstep status || true; } | grep -c -e on-fail -e isolation) = 0");
 }
