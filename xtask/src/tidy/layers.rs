@@ -131,9 +131,10 @@ const WITHIN_LAYER: &[(&str, &str)] = &[
     ("observe", "os"),
 ];
 
-/// The permitted dependencies on engine crates (state machines without I/O): pairs of a daemon's crate and an
+/// The permitted dependencies on engine crates (state machines without I/O): pairs of a crate and an
 /// engine that it runs.
 const ENGINE_DRIVERS: &[(&str, &str)] = &[
+    ("cluster-controller", "cluster-scheduler"),
     ("cluster-node", "cluster-controller"),
     ("cluster-node", "cluster-engine"),
     ("cluster-tools", "cluster-scheduler"),
