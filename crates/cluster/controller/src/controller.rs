@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_manager_api::{Level, Report, absent_status, as_scheduled};
+use cluster_manager_api::{Level, Report, Verb, absent_status, as_scheduled};
 use cluster_model::{Attributes, Configuration, Node, NodeStatus, Primitive, Status, components, exit_code};
 use cluster_scheduler::{Action, ActionKind, AgentAction, FenceAction, Transition, schedule};
 use units::Instant;
@@ -327,6 +327,9 @@ impl Controller {
                 let mut issued = self.members.get(&node).into_iter().flat_map(Member::issued);
                 let is_repeated: bool = is_unfencing(&task) && issued.any(|own| is_unfencing(&own.task));
                 drop(issued);
+                if self.exceeds_promoted_max(&node, &task) {
+                    continue;
+                }
                 let is_frozen: bool =
                     is_repeated || task.resource().is_some_and(|id| frozen.contains(&self.components.of(id)));
                 let Some(member) =
@@ -348,6 +351,29 @@ impl Controller {
                 orders.push(Order::Task { node, number, task });
             }
         }
+    }
+
+    /// The scheduler can plan a promotion although the demotion that makes room for it is blocked.
+    fn exceeds_promoted_max(&self, node: &str, task: &Task) -> bool {
+        let Some(resource) = task.resource().filter(|_| task.action() == Some("promote")) else {
+            return false;
+        };
+        let max: Option<usize> = self
+            .configuration
+            .locate(resource)
+            .and_then(|(top, _)| top.as_clone())
+            .map(|clone| clone.promoted_max);
+        let mut promoted: usize = 0;
+        for (name, member) in self.members.iter().filter(|(name, _)| !self.excluded.contains(*name)) {
+            for (id, instance) in member.outlook().into_iter().flatten() {
+                let is_sibling: bool =
+                    primitive_id(&id) == primitive_id(resource) && (name != node || id != resource);
+                let is_promoted: bool =
+                    instance.level == Level::Promoted || instance.running == Some(Verb::Promote);
+                promoted += usize::from(is_sibling && is_promoted);
+            }
+        }
+        max.is_some_and(|max| promoted >= max)
     }
 
     /// Whether more will happen without a new event.

@@ -24,3 +24,9 @@ fn a_resource_that_is_active_twice_is_detected() {
     let mut faults = (0..200).filter_map(|seed| sim::cluster::resources::run_with(seed, false, false).fault);
     assert!(faults.any(|fault| fault.contains("twice")));
 }
+
+/// A blocked dependent keeps the promoted instance from being demoted, and a location prefers another node.
+#[test]
+fn a_promotion_waits_for_a_blocked_demotion() {
+    assert_eq!(sim::cluster::resources::run(2389, false).fault, None);
+}
