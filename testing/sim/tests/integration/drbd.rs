@@ -53,6 +53,8 @@ const REGRESSION_SEEDS: &[u64] = &[
     11415546,
     // A write bypassed a Primary's Negotiating disk, which then failed with the only record of it.
     11612903,
+    // A write had failed on the source's disk, and was acknowledged because the sync target had it.
+    11916685,
 
     // --- False or missed split brains ---
     // A source crashed before its sync UUID was durable.

@@ -125,7 +125,7 @@ impl AppRequests {
     pub fn finish_fragment(&mut self, tag: Tag, state: State) -> Option<(WriteFragment, bool)> {
         let fragment: WriteFragment = self.fragments.remove(&tag)?;
         let is_last: bool = self.writes.get_mut(&fragment.request()).is_some_and(|write| {
-            write.failed |= !(fragment.is_safe_locally(state) || fragment.reached_peer());
+            write.failed |= !fragment.is_safe(state);
             write.is_local_only |= !fragment.reached_peer();
             write.fragments_left -= 1;
             write.fragments_left == 0

@@ -305,10 +305,10 @@ impl WriteFragment {
         self.started && !self.local.is_in_flight() && !self.remote.is_in_flight()
     }
 
-    /// Whether the local disk has the data and will keep it. An Inconsistent disk does not count, because a
-    /// resync will overwrite it.
-    pub fn is_safe_locally(&self, state: State) -> bool {
-        self.local == IoState::Done && state.disk == D::UpToDate
+    /// Whether an UpToDate disk has the data. Another disk does not count, because a resync will overwrite it.
+    pub fn is_safe(&self, state: State) -> bool {
+        (self.local == IoState::Done && state.disk == D::UpToDate)
+            || (self.reached_peer() && state.pdsk == D::UpToDate)
     }
 
     /// Whether the fragment was replicated successfully, as far as the replication protocol requires.
@@ -316,12 +316,9 @@ impl WriteFragment {
         self.remote == IoState::Done
     }
 
-    /// Holds back this write fragment's outcome until I/O resumes, unless it has reached an UpToDate disk. A
-    /// peer that is not UpToDate does not count, because a resync from whichever disk returns will overwrite
-    /// it.
+    /// Holds back this write fragment's outcome until I/O resumes, unless it has reached an UpToDate disk.
     pub fn freeze_if_lost(&mut self, state: State) {
-        let is_safe: bool = self.is_safe_locally(state) || (self.reached_peer() && state.pdsk == D::UpToDate);
-        self.frozen |= !is_safe;
+        self.frozen |= !self.is_safe(state);
     }
 
     /// Whether the fragment's outcome waits for I/O to resume.
@@ -377,6 +374,20 @@ mod tests {
         assert!(!fragment.is_finished());
         assert!(fragment.record_ack(r(64, 96), false));
         assert!(fragment.is_finished() && !fragment.reached_peer());
+    }
+
+    #[test]
+    fn a_write_that_only_a_sync_target_has_is_not_safe() {
+        let mut fragment =
+            WriteFragment::new(IoRequestId(1), r(0, 8), WriteKind::Write { fua: false }, Instant(0));
+        fragment.claim_extents();
+        fragment.start(Instant(0), true);
+        fragment.start_remote(ReplicationProtocol::C, false);
+        fragment.packet_sent(1);
+        fragment.local_done(Err(IoFault));
+        assert!(fragment.record_ack(r(0, 8), false));
+        assert!(!fragment.is_safe(State { disk: D::UpToDate, pdsk: D::Inconsistent, ..State::NEW }));
+        assert!(fragment.is_safe(State { disk: D::Diskless, pdsk: D::UpToDate, ..State::NEW }));
     }
 
     #[test]
