@@ -2,7 +2,6 @@
 //! and exit status 0 for success.
 
 mod device;
-mod host_map;
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -11,6 +11,7 @@ mod configuration;
 mod constraint;
 pub mod digest;
 pub mod exit_code;
+pub mod host_map;
 mod operation;
 mod options;
 mod resource;

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use cluster_model::Attributes;
+use cluster_model::{Attributes, host_map};
 
-use super::{FenceError, execute, host_map};
+use super::{FenceError, execute};
 use crate::metadata::{Metadata, of_fence_agent};
 
 /// The actions that have `pcmk_ACTION_action`, `_timeout` and `_retries`.

@@ -1,8 +1,8 @@
 //! The parameters of fence devices, and the fencing topology.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::HashSet;
 
-use cluster_model::{Configuration, FenceLevel, FenceTarget};
+use cluster_model::{Configuration, FenceLevel, FenceTarget, host_map};
 use support::Risk;
 
 use super::pairs::Pairs;
@@ -42,14 +42,15 @@ pub fn check_device<'a>(reader: &mut Reader<'a>, element: &'a Element, pairs: &P
     pairs.value(reader, "pcmk_delay_base", |reader, delays| {
         reader.parse(delays, Risk::Degraded, "a duration, or a list such as a:0s;b:5s,", |text| {
             let is_duration = |text: &str| value::duration(text).is_some();
-            (is_duration(text) || host_map(text)?.values().all(|delay| is_duration(delay))).then_some(())
+            (is_duration(text) || host_map::parse(text)?.values().all(|delay| is_duration(delay)))
+                .then_some(())
         })
     });
 }
 
 fn check_targets<'a>(reader: &mut Reader<'a>, element: &'a Element, pairs: &Pairs<'a>) {
     pairs.value(reader, "pcmk_host_map", |reader, map| {
-        reader.parse(map, Risk::Unsafe, "a list such as a:1;b:2,3", host_map)
+        reader.parse(map, Risk::Unsafe, "a list such as a:1;b:2,3", host_map::parse)
     });
     let check: Option<&str> = pairs.word(reader, "pcmk_host_check");
     let argument: Option<&str> = pairs.text(reader, "pcmk_host_argument");
@@ -64,32 +65,6 @@ fn check_targets<'a>(reader: &mut Reader<'a>, element: &'a Element, pairs: &Pair
         let reason: &str = "it would act on the same port for every node; add pcmk_host_list";
         reader.unsupported(element, "a fence device without a host list", Risk::Unsafe, reason);
     }
-}
-
-/// `a:1;b:2,3`. A comma separates the ports of one node, and a backslash protects the next character.
-fn host_map(text: &str) -> Option<BTreeMap<String, String>> {
-    let mut map: BTreeMap<String, String> = BTreeMap::new();
-    let (mut node, mut word): (Option<String>, String) = (None, String::new());
-    let mut characters = text.chars().chain([';']);
-    while let Some(c) = characters.next() {
-        match c {
-            '\\' => word.push(characters.next()?),
-            ':' | '=' if node.is_none() => node = Some(std::mem::take(&mut word).to_ascii_lowercase()),
-            // Earlier versions of Lockstep took `a:1,b:2` for two nodes.
-            ':' | '=' if word.contains(',') => {
-                let (ports, next) = word.rsplit_once(',')?;
-                map.insert(node.replace(next.to_ascii_lowercase())?, ports.to_owned());
-                word.clear();
-            }
-            ';' | ' ' | '\t' | '\n' => match (node.take(), std::mem::take(&mut word)) {
-                (None, word) if word.is_empty() => {}
-                (Some(node), ports) if !node.is_empty() && !ports.is_empty() => drop(map.insert(node, ports)),
-                _ => return None,
-            },
-            _ => word.push(c),
-        }
-    }
-    (node.is_none() && word.is_empty()).then_some(map)
 }
 
 pub fn topology<'a>(

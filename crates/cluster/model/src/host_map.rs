@@ -6,6 +6,7 @@ pub fn names(text: &str) -> BTreeSet<String> {
     let words = text.split(|c: char| c.is_whitespace() || ",;".contains(c));
     words.filter(|name| !name.is_empty()).map(str::to_ascii_lowercase).collect()
 }
+
 /// `a:1;b:2,3`. A comma separates the ports of one node, and a backslash protects the next character.
 pub fn parse(text: &str) -> Option<BTreeMap<String, String>> {
     let mut map: BTreeMap<String, String> = BTreeMap::new();
