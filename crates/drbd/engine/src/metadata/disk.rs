@@ -125,6 +125,11 @@ impl Disk {
         self.sync.mark_dirty();
     }
 
+    /// Whether the durable superblock says that the activity log must be applied after a crash.
+    pub(crate) fn would_apply_activity_log(&self) -> bool {
+        self.superblock.flags.has(MetaFlags::PRIMARY_IND) && !self.sync.is_primary_flag_pending()
+    }
+
     /// Whether activity log writes may be skipped: `al-updates no` is set and durable in the superblock, so a
     /// crash causes a full resync.
     pub(crate) fn is_al_disabled(&self) -> bool {

@@ -2,7 +2,8 @@
 //! durable.
 
 use drbd_format::bitmap::Bitmap;
-use drbd_format::meta::SuperBlock;
+use drbd_format::meta::{MetaFlags, SuperBlock};
+use drbd_format::names::Role;
 
 use crate::context::Context;
 use crate::device::Device;
@@ -40,6 +41,9 @@ impl Device {
         }
         if disk.superblock != before {
             disk.mark_dirty();
+        }
+        if flags.has(MetaFlags::PRIMARY_IND) && !before.flags.has(MetaFlags::PRIMARY_IND) {
+            disk.sync.primary_flag_set();
         }
     }
 
@@ -148,7 +152,12 @@ impl Resource {
     pub(crate) fn write_activity_log(&mut self, volume: u16) {
         let Self { devices, ctx, connection, .. } = self;
         let Some(device) = devices.get_mut(&volume) else { return };
+        let is_primary: bool = device.state().role == Role::Primary;
         let Some(disk) = &mut device.disk else { return };
+        // A promotion is answered only when the flag is durable, but a Primary's I/O continues through an attach.
+        if is_primary && disk.activity_log.is_starving() && !disk.would_apply_activity_log() {
+            return;
+        }
         let plan = disk.activity_log.plan().or_else(|| disk.activity_log.plan_cooling(ctx.now));
         let Some(AlUpdate { transaction, evicted }) = plan else {
             if disk.activity_log.is_starving() {

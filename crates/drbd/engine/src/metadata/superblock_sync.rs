@@ -23,6 +23,8 @@ pub struct SuperblockSync {
     resync_end_version: u64,
     /// The same for the latest resync with this disk as its target.
     own_resync_version: u64,
+    /// The version that first says that the activity log applies after a crash (`PRIMARY_IND`).
+    primary_version: u64,
 }
 
 impl SuperblockSync {
@@ -36,6 +38,7 @@ impl SuperblockSync {
             fallback_uuid: 0,
             resync_end_version: 0,
             own_resync_version: 0,
+            primary_version: 0,
         }
     }
 
@@ -106,6 +109,15 @@ impl SuperblockSync {
     /// Whether a crash now would leave this disk Inconsistent, although the resync to it has ended.
     pub fn is_own_resync_pending(&self) -> bool {
         !self.is_durable(self.own_resync_version)
+    }
+
+    /// Records that the current version is the first with `PRIMARY_IND`.
+    pub fn primary_flag_set(&mut self) {
+        self.primary_version = self.version;
+    }
+
+    pub fn is_primary_flag_pending(&self) -> bool {
+        !self.is_durable(self.primary_version)
     }
 
     /// Returns the superblock version that must become durable before an application write may complete, if

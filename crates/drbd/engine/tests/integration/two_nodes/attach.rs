@@ -1,6 +1,6 @@
 //! Tests of how `attach` interprets a disk's metadata.
 
-use drbd_engine::event::{AdminCommand, Event};
+use drbd_engine::event::{AdminCommand, Event, MetaBlock, MetaStep};
 use drbd_format::bitmap::Bitmap;
 use drbd_format::meta::MetaFlags;
 use drbd_format::names::{ConnectionState as C, DiskState as D};
@@ -101,5 +101,32 @@ fn two_disks_that_are_attached_at_once_agree_on_the_source() {
         pair.until_logged("Resync done");
         pair.until((C::Connected, D::UpToDate, D::UpToDate));
         assert!(!pair.log.iter().any(|line| line.contains("Connection closed")), "{:#?}", pair.log);
+    }
+}
+
+/// Without `PRIMARY_IND`, the next attach would ignore the extents of the writes that a crash has interrupted.
+#[test]
+fn a_primary_that_attaches_records_its_role_before_it_activates_an_extent() {
+    for seed in 0..20 {
+        let mut pair = Pair::in_sync(seed);
+        let seen = pair.nodes[0].engine.status().devices[0].uuids[0] & !1;
+        assert_eq!(pair.run_command(0, AdminCommand::Detach { volume: 0 }), 0);
+        pair.until_holds(|pair| pair.nodes.iter().all(|node| node.due.is_empty()));
+        pair.written.clear();
+        pair.attach_generation(0, [seen, 0, 0, 0]);
+        (0..8).for_each(|_| pair.submit_random_io());
+        pair.until_holds(|pair| pair.completed.len() == 8);
+        let steps = pair.written.iter().filter(|(node, _)| *node == 0).flat_map(|(_, steps)| steps);
+        let blocks: Vec<&MetaBlock> = steps
+            .filter_map(|step| if let MetaStep::Write(blocks) = step { Some(blocks) } else { None })
+            .flatten()
+            .collect();
+        let role = blocks.iter().position(
+            |block| matches!(block, MetaBlock::SuperBlock(own) if own.flags.has(MetaFlags::PRIMARY_IND)),
+        );
+        let extent = blocks
+            .iter()
+            .position(|block| matches!(block, MetaBlock::ActivityLog(own) if !own.updates.is_empty()));
+        assert!(role.is_some() && role < extent, "seed {seed}: {role:?}, {extent:?}");
     }
 }
