@@ -448,9 +448,11 @@ impl World {
         if before != C::SyncSource && after == C::SyncSource {
             self.became_source(node);
         }
-        if before != C::SyncTarget && after == C::SyncTarget {
+        let is_rival: bool = self.rival.as_ref().is_some_and(|(rival, _)| *rival == node);
+        if is_rival && before != C::SyncTarget && after == C::SyncTarget {
             // The resync overwrites the writes that this node completed while disconnected.
-            self.rival.take_if(|(rival, _)| *rival == node);
+            self.end_orphaned_writes(node);
+            self.rival = None;
         }
         if !self.plan.net.allow_two_primaries {
             self.expect(check::one_primary(&self.nodes[0], &self.nodes[1]));
@@ -477,11 +479,7 @@ impl World {
                 model.disk_left(node);
             }
         }
-        for index in std::mem::take(&mut self.orphaned_writes[1 - node]) {
-            if let Some(model) = self.model_of(1 - node) {
-                model.ended(index);
-            }
-        }
+        self.end_orphaned_writes(1 - node);
         // The other application's pending writes have either arrived by now or never will.
         if self.rival.is_some()
             && let Some(model) = self.model_of(node)
@@ -490,10 +488,20 @@ impl World {
         }
     }
 
+    /// Call it before the node's model is replaced, because the indexes refer to that model.
+    fn end_orphaned_writes(&mut self, node: usize) {
+        for index in std::mem::take(&mut self.orphaned_writes[node]) {
+            if let Some(model) = self.model_of(node) {
+                model.ended(index);
+            }
+        }
+    }
+
     fn became_source(&mut self, node: usize) {
         // The rival has won the split brain, so its model applies.
         if let Some((_, rival_model)) = self.rival.take_if(|(rival, _)| *rival == node) {
             self.abandon_requests(1 - node);
+            self.end_orphaned_writes(1 - node);
             let victim_model: Option<Model> = self.model.replace(rival_model);
             // The victim keeps its data until it is a sync target. If the connection is lost before that, the
             // split brain is resolved anew, and a policy may choose the other way.

@@ -55,6 +55,10 @@ const REGRESSION_SEEDS: &[u64] = &[
     11612903,
     // A write had failed on the source's disk, and was acknowledged because the sync target had it.
     11916685,
+    // A diskless Primary held back finished writes, and completed them after it had attached a disk that lacked them.
+    12021344,
+    // A Primary read from its Inconsistent disk, although the source had failed before it sent its bitmap.
+    12222046,
 
     // --- False or missed split brains ---
     // A source crashed before its sync UUID was durable.
@@ -85,6 +89,8 @@ const REGRESSION_SEEDS: &[u64] = &[
     4063675,
     // A detaching source answered the target's state, and the target started a second handshake.
     11612956,
+    // Both nodes attached, one of them twice, and both became the source.
+    12247994,
 
     // --- Errors in the simulation's own model or administrator ---
     // The administrator did not demote or disconnect before an attach, as upstream requires.
@@ -107,6 +113,8 @@ const REGRESSION_SEEDS: &[u64] = &[
     6100661,
     // A split brain recovery was interrupted before its resync, and the policy then chose the other victim.
     6107163,
+    // A victim's abandoned writes were looked up in the winner's model.
+    12258502,
 
     // --- Causes that were not recorded per seed ---
     // Among these: writes that a fenced peer had not confirmed before its power failed, a disk that returned

@@ -31,10 +31,7 @@ impl Resource {
         let state = device.state();
         let can_read_locally = match &device.disk {
             Some(_) if state.disk == D::UpToDate => true,
-            // An Inconsistent disk still holds current data where its bitmap is clear.
-            Some(disk) if state.disk == D::Inconsistent && state.conn.is_connected() => {
-                !disk.bitmap.any_set(range)
-            }
+            Some(disk) if device.resync_setup.is_bitmap_complete() => !disk.bitmap.any_set(range),
             _ => false,
         };
         let can_read_remotely =

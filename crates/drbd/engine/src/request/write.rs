@@ -226,6 +226,10 @@ impl Resource {
             let protocol: ReplicationProtocol = self.connection.options().protocol;
             self.connection.barriers.write_finished(protocol);
         }
+        // The write may complete much later, and a disk that is attached until then would lack it.
+        if device.disk.is_none() && fragment.is_safe(state) {
+            device.exposed.diskless_write_completed();
+        }
         device.release_extents(fragment.owned_extents(), self.ctx.now);
         self.release_gate(volume, fragment.range());
         if is_last {

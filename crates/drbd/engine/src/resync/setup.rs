@@ -42,6 +42,8 @@ pub struct ResyncSetup {
     attempt: Option<Tag>,
     /// This node has agreed to become the target of a full resync that has not started yet.
     is_invalidated: bool,
+    /// The local bitmap marks every block that the local disk lacks.
+    is_bitmap_complete: bool,
 }
 
 impl ResyncSetup {
@@ -57,12 +59,23 @@ impl ResyncSetup {
         if os.conn != C::WFBitMapT && ns.conn == C::WFBitMapT {
             self.bitmap_receiver = BitmapReceiver::new();
         }
+        if ns.disk == D::UpToDate || matches!(ns.conn, C::SyncTarget | C::PausedSyncT) {
+            self.is_bitmap_complete = true;
+        } else if ns.disk != D::Inconsistent || ns.conn != C::Connected {
+            self.is_bitmap_complete = false;
+        }
         if os.conn != ns.conn {
             self.cancel_start();
         }
         if !matches!(ns.conn, C::StartingSyncS | C::StartingSyncT) {
             self.early_sync_uuid = None;
         }
+    }
+
+    /// Whether a disk that is not UpToDate has current data wherever its bitmap is clear. Before the bitmap
+    /// exchange, only the peer knows which blocks have changed. (Upstream reads such blocks locally.)
+    pub fn is_bitmap_complete(&self) -> bool {
+        self.is_bitmap_complete
     }
 
     /// Cancels a resync that waits for its handler or its sync UUID.

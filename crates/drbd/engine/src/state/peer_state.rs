@@ -38,6 +38,13 @@ impl Resource {
             let exposed = device.exposed.uuid();
             return self.refuse_wrong_generation(exposed);
         }
+        // A peer may start a generation for a disk that failed while attaching, and is being attached again. The
+        // nodes have then compared different UUIDs, and both may have become the source.
+        let is_newer = |compared: Uuids| compared.current & !1 != uuids.current & !1;
+        if device.state().conn == C::WFBitMapS && device.uuid_exchange.peer().is_some_and(is_newer) {
+            self.ctx.info("the peer's current UUID has changed since the handshake; reconnecting");
+            return self.lose_connection(C::NetworkFailure);
+        }
         let skip = uuids.flags.0 & UuidFlags::SKIP_INITIAL_SYNC != 0
             && device.state().conn == C::Connected
             && self.connection.agreed().protocol >= PROTOCOL_SKIP_INITIAL_SYNC
