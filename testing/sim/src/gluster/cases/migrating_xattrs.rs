@@ -73,3 +73,12 @@ fn a_file_has_its_acl_between_the_two_last_steps_of_a_switch() {
         "c0 Write a w0; c0 SetAcl a; remount; on c3>b1 SetAttr #1 700: kill c3; c3 rebalance; c0 GetXattr a !",
     );
 }
+
+#[test]
+fn a_power_cut_in_a_switch_does_not_take_an_attribute_from_one_replica() {
+    check(
+        &growing(Three),
+        "c0 Write a w0; c0 SetXattr a; sync; remount
+         on c3>b5 SetAttr #1 700: power b3, power b4, power b5; c3 rebalance",
+    );
+}

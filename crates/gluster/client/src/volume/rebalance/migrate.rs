@@ -207,6 +207,8 @@ impl<'a> Migration<'a> {
         destination.chown(&attributes).await?;
         destination.replace_xattrs(&xattrs).await?;
         destination.set_times(&attributes).await?;
+        // After a power failure, one published replica commits all. The others must not have lost the metadata.
+        self.destination.sync().await?;
         self.check()?;
         publish(destination, &attributes, acl).await
     }
