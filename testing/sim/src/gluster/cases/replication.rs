@@ -236,3 +236,12 @@ fn a_directory_that_the_first_brick_serves_alone_survives_its_parents_heal() {
          c0 Mkdir d/e; power b1; cut b1 c0; c0 Write d/e/a &; c1 Stat d/e",
     );
 }
+
+#[test]
+fn a_parked_file_gets_the_name_that_its_brick_has_lost_in_a_power_cut() {
+    check(
+        &volume(1, TwoAuto),
+        "c0 Mkdir d; c0 Write b w0; sync; c0 Write d/c; cut b1 c0; c0 Write d/c w0 s; c1 Rename b d/c; mend
+         power b1; cut b1; c1 Write b; mend",
+    );
+}

@@ -90,6 +90,41 @@ impl Replicate {
         }
     }
 
+    /// Gives each inode that a brick has only in its anonymous inode directory the name that it has on another brick.
+    /// No changelog leads to that name if the brick has lost a rename in a power failure.
+    ///
+    /// # Errors
+    /// ENOTCONN if the brick disconnects.
+    pub(super) async fn name_parked_inodes(&self, member: usize) -> Result<(), Errno> {
+        for (_, gfid) in self.parked_inodes(member).await? {
+            let lookups = self.lookup_copies(Loc::Inode(gfid)).await;
+            if lookups[member].as_ref().is_ok_and(|own| own.kind() == DIRECTORY || own.attributes.nlink == 1)
+            {
+                for holder in (0..lookups.len()).filter(|at| *at != member && lookups[*at].is_ok()) {
+                    // If this fails, the next crawl tries again.
+                    let _ = Box::pin(self.heal_path(holder, gfid)).await;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The names in a brick's anonymous inode directory, each with the gfid that it spells.
+    async fn parked_inodes(&self, member: usize) -> Result<Vec<(Vec<u8>, Gfid)>, Errno> {
+        let mut parked: Vec<(Vec<u8>, Gfid)> = Vec::new();
+        let Some(anonymous_dir) = &self.self_heal.anonymous_dir else { return Ok(parked) };
+        let mut list = match self.open_directory(member, anonymous_dir.gfid).await {
+            Err(Errno::NOENT | Errno::STALE) => return Ok(parked),
+            list => list?,
+        };
+        while let Some(names) = self.next_names(&mut list).await? {
+            let with_gfid =
+                |name: Vec<u8>| Uuid::try_parse_ascii(&name).ok().map(|gfid| (name, gfid.into_bytes()));
+            parked.extend(names.into_iter().filter_map(with_gfid));
+        }
+        Ok(parked)
+    }
+
     /// Removes inodes that are no longer needed from a brick's anonymous inode directory
     /// (`afr_shd_anon_inode_cleaner`).
     ///
@@ -97,36 +132,30 @@ impl Replicate {
     /// ENOTCONN if the brick disconnects.
     pub async fn clean_anonymous_dir(&self, member: usize) -> Result<(), Errno> {
         let Some(anonymous_dir) = &self.self_heal.anonymous_dir else { return Ok(()) };
-        let mut list = match self.open_directory(member, anonymous_dir.gfid).await {
-            Err(Errno::NOENT | Errno::STALE) => return Ok(()),
-            list => list?,
-        };
-        while let Some(names) = self.next_names(&mut list).await? {
-            for name in names {
-                let Ok(gfid) = Uuid::try_parse_ascii(&name) else { continue };
-                let lookups = self.lookup_copies(Loc::Inode(gfid.into_bytes())).await;
-                let is_unsure = |seen: &Result<BrickCopy, Errno>| {
-                    seen.as_ref().is_err_and(|errno| !matches!(*errno, Errno::NOENT | Errno::STALE))
-                };
-                let (Ok(own), false) = (&lookups[member], lookups.iter().any(is_unsure)) else { continue };
-                let is_directory = kind(own.attributes.mode) == DIRECTORY;
-                let named = self.lookup_copies(Loc::Name(anonymous_dir.gfid, &name)).await;
-                // An inode can go if every brick that has it has parked it, or if it has another name on this
-                // brick.
-                let is_nowhere_else =
-                    lookups.iter().zip(&named).all(|(inode, name)| inode.is_err() || name.is_ok());
-                let is_named = !is_directory && own.attributes.nlink > 1;
-                // Several bricks parked it, each in favour of another's name, so it may never have been
-                // deleted by an application.
-                if is_nowhere_else && named.iter().flatten().count() > 1 && !is_named {
-                    let (brick, directory) = (&self.self_heal.children[member], &anonymous_dir.name);
-                    tracing::warn!(
-                        brick,
-                        "{directory}/{gfid} lost all its names in an interrupted rename; copy it back into the volume, or remove it"
-                    );
-                } else if is_nowhere_else || is_named {
-                    self.remove_internal_entry(member, anonymous_dir.gfid, &name, is_directory).await;
-                }
+        for (name, gfid) in self.parked_inodes(member).await? {
+            let lookups = self.lookup_copies(Loc::Inode(gfid)).await;
+            let is_unsure = |seen: &Result<BrickCopy, Errno>| {
+                seen.as_ref().is_err_and(|errno| !matches!(*errno, Errno::NOENT | Errno::STALE))
+            };
+            let (Ok(own), false) = (&lookups[member], lookups.iter().any(is_unsure)) else { continue };
+            let is_directory = kind(own.attributes.mode) == DIRECTORY;
+            let named = self.lookup_copies(Loc::Name(anonymous_dir.gfid, &name)).await;
+            // An inode can go if every brick that has it has parked it, or if it has another name on this
+            // brick.
+            let is_nowhere_else =
+                lookups.iter().zip(&named).all(|(inode, name)| inode.is_err() || name.is_ok());
+            let is_named = !is_directory && own.attributes.nlink > 1;
+            // Several bricks parked it, each in favour of another's name, so it may never have been
+            // deleted by an application.
+            if is_nowhere_else && named.iter().flatten().count() > 1 && !is_named {
+                let (brick, directory) = (&self.self_heal.children[member], &anonymous_dir.name);
+                let gfid: Uuid = Uuid::from_bytes(gfid);
+                tracing::warn!(
+                    brick,
+                    "{directory}/{gfid} lost all its names in an interrupted rename; copy it back into the volume, or remove it"
+                );
+            } else if is_nowhere_else || is_named {
+                self.remove_internal_entry(member, anonymous_dir.gfid, &name, is_directory).await;
             }
         }
         Ok(())

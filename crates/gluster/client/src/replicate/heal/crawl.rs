@@ -140,7 +140,13 @@ impl Replicate {
         } else {
             self.index_crawl(member).await?;
             if self.crawl_progress() == CrawlStats::default() {
+                self.name_parked_inodes(member).await?;
                 self.clean_anonymous_dir(member).await?;
+            } else {
+                for sink in self.up().iter().filter(|sink| *sink != member) {
+                    // A sink that is lost now does this in its own next crawl.
+                    let _ = self.name_parked_inodes(sink).await;
+                }
             }
         }
         Ok(self.crawl_progress())
