@@ -106,7 +106,7 @@ impl Runner {
                         mount.check_error_has_cause(errno);
                     }
                 }),
-                _ => self.world.lock().apply_step(step, None),
+                _ => self.world.lock().apply_step(&words.join(" "), None),
             }
             if !step.ends_with('&') {
                 self.finish(step);

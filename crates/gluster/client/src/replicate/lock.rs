@@ -210,6 +210,11 @@ impl Replicate {
         Err(replies.error())
     }
 
+    /// Whether the locks have excluded other clients ever since they were taken.
+    pub fn still_holds(&self, held: &HeldLocks<'_>) -> bool {
+        self.has_quorum(held.members.intersection(held.connected.still_connected()))
+    }
+
     /// Releases one lock and waits for the bricks' replies.
     pub async fn unlock_one(&self, owner: &Caller<'_>, bricks: BrickSet, lock: &Lock<'_>) {
         self.call(bricks, owner, &[], |member| lock.request(&LockStep::Unlock, member)).await;

@@ -120,7 +120,7 @@ impl Replicate {
         let names_inode = transaction.creates.is_some() || matches!(request(0), Request::Rename(_));
         let concluded = self.finish_transaction(held, transaction, marked, &mut replies, names_inode).await;
         if concluded.is_err() {
-            if Box::pin(self.undo(held, transaction, &request(0), &replies)).await
+            if Box::pin(self.undo(held, transaction, &request(0), &replies)).await?
                 && transaction.creates.is_some()
             {
                 return Err(LAYOUTS_DIFFER);
@@ -166,13 +166,16 @@ impl Replicate {
     /// Rolls back a failed create or link on the bricks where it succeeded. Bricks can disagree when it races
     /// with a layout change, or with the removal of the link's source, because no lock orders those. Returns
     /// whether the name is now absent from all bricks.
+    ///
+    /// Fails with ENOTCONN if a brick was lost with the name. Self-heal may spread it, so the caller must not
+    /// create the name on another subvolume.
     async fn undo(
         &self,
         held: &HeldLocks<'_>,
         transaction: &Transaction<'_>,
         request: &Request<'_>,
         replies: &Replies,
-    ) -> bool {
+    ) -> Result<bool, Errno> {
         if matches!(request, Request::Create(_)) {
             self.close_created(held, replies);
         }
@@ -181,7 +184,7 @@ impl Replicate {
             (_, Some((new, _))) if !replies.failed_with(Errno::IO).is_empty() => {
                 replies.inodes().into_iter().filter(|(_, gfid)| *gfid == new).map(|(at, _)| at).collect()
             }
-            _ => return false,
+            _ => return Ok(false),
         };
         let (parent, name) = transaction.targets[0];
         let removal = |_| match request {
@@ -190,12 +193,15 @@ impl Replicate {
         };
         // If a quorum may have the name, another client may already be using it.
         if made.is_empty() || self.has_quorum(made.union(replies.unreachable())) {
-            return false;
+            return Ok(false);
         }
-        let removed = self.call_on(&held.connected, made, &held.owner, &[], removal).await.succeeded();
+        let removed = self.call_on(&held.connected, made, &held.owner, &[], removal).await;
         let flush = |_| Request::FsyncDir(Fsync { gfid: parent, fd: ANONYMOUS_FD, ..Fsync::default() });
         self.call_on(&held.connected, made, &held.owner, &[], flush).await;
-        removed == made && replies.unreachable().is_empty()
+        if made.intersection(held.connected.still_connected()) != made {
+            return Err(Errno::NOTCONN);
+        }
+        Ok(removed.succeeded() == made && replies.unreachable().is_empty())
     }
 
     fn close_created(&self, held: &HeldLocks<'_>, replies: &Replies) {

@@ -224,8 +224,7 @@ impl Volume {
             self.retire_intent(gfid, intent, epoch).await
         };
         let ended = end.await;
-        self.release_names(names);
-        ended
+        self.release_names(names, ended)
     }
 
     /// Finds the hashed subvolume on which a name must be locked. Returns `None` if the parent, or its copy

@@ -59,21 +59,19 @@ impl Volume {
                     }
                 }
             }
-            let attributes = self
+            let (attributes, is_complete) = self
                 .mkdir_everywhere(caller, parent.gfid, name, mode, gfid, (&parent_layout, hashed))
                 .await?;
+            if !is_complete {
+                return Ok((attributes, None));
+            }
             let layout = self.child_layout(gfid, (parent.gfid, name), hashed).await;
             let held = self.lock_layout(gfid).await?;
             let written = self.write_ranges(gfid, &layout, false).await;
             self.unlock_layout(held);
-            written.map(|()| (attributes, layout))
+            written.map(|()| (attributes, Some(layout)))
         };
         let (attributes, layout) = match self.with_namespace_lock(hashed, (parent.gfid, name), make).await {
-            // Heal after unlocking, because the parent may need a new layout.
-            Err(Errno::AGAIN) => {
-                Box::pin(self.heal_directory_path(caller, parent.gfid)).await?;
-                return Box::pin(self.lookup(caller, parent, name)).await;
-            }
             // The brick rejected the request because our layout of the parent is outdated.
             Err(Errno::IO) => {
                 self.newer_layout(caller, parent, &parent_layout).await?;
@@ -83,13 +81,18 @@ impl Volume {
         };
         let inode = self.register_new_inode(hashed, &attributes, BrickSet::NONE);
         inode.set_readable(hashed, None);
-        inode.set_layout(layout, self.transport.now().0);
         inode.set_name(parent.gfid, name);
+        match layout {
+            Some(layout) => inode.set_layout(layout, self.transport.now().0),
+            // Heal after unlocking, because the parent may need a new layout. The directory exists even if this
+            // fails, and the next lookup tries again.
+            None => drop(Box::pin(self.heal_directory_path(caller, gfid)).await),
+        }
         Ok((inode, as_directory(attributes)))
     }
 
-    /// Creates the directory on the hashed subvolume, which becomes its MDS, and then on the others. Fails
-    /// with EAGAIN if one of those lacks the parent.
+    /// Creates the directory on the hashed subvolume, which becomes its MDS, and then on the others. Also
+    /// returns whether all of those have the parent.
     async fn mkdir_everywhere(
         &self,
         caller: &Caller<'_>,
@@ -98,7 +101,7 @@ impl Volume {
         mode: (u32, u32),
         gfid: Gfid,
         (parent_layout, hashed): (&Layout, usize),
-    ) -> Result<Iatt, Errno> {
+    ) -> Result<(Iatt, bool), Errno> {
         let mut xdata = Self::create_xdata(parent_layout, hashed, gfid);
         xdata.push(MDS.as_bytes(), Value::Binary(vec![0; 4].into()));
         let attributes = self.mkdir_at(caller, hashed, (parent, name), mode, gfid, xdata).await?;
@@ -117,7 +120,7 @@ impl Volume {
                 Ok(_) => {}
             }
         }
-        if is_parent_missing { Err(Errno::AGAIN) } else { Ok(attributes) }
+        Ok((attributes, !is_parent_missing))
     }
 
     async fn mkdir_at(

@@ -71,8 +71,7 @@ impl Volume {
     ) -> Result<T, Errno> {
         let guard = self.protect_namespace(at, parent, name).await?;
         let done = work.await;
-        self.subvolumes[at].unlock(guard);
-        done
+        self.release_names(vec![(at, guard)], done)
     }
 
     /// Takes the namespace locks of two names, in the order that all clients use (`dht_order_rename_lock`).
@@ -100,7 +99,15 @@ impl Volume {
         }
     }
 
-    pub(super) fn release_names(&self, names: Vec<(usize, HeldLocks<'_>)>) {
+    /// Releases namespace locks, and returns the result of the work that was `done` under them. A success becomes
+    /// ENOTCONN if a reconnect has dropped a lock, because another client's heal may have undone part of the work.
+    pub(super) fn release_names<T>(
+        &self,
+        names: Vec<(usize, HeldLocks<'_>)>,
+        done: Result<T, Errno>,
+    ) -> Result<T, Errno> {
+        let was_exclusive: bool = names.iter().all(|(at, held)| self.subvolumes[*at].still_holds(held));
         names.into_iter().rev().for_each(|(at, held)| self.subvolumes[at].unlock(held));
+        done.and_then(|result| was_exclusive.then_some(result).ok_or(Errno::NOTCONN))
     }
 }

@@ -88,7 +88,7 @@ impl Volume {
             }
             let names = self.protect_both(&old, &new).await?;
             let done = Box::pin(self.rename_directory(caller, &source, &old, &new, target.as_deref())).await;
-            self.release_names(names);
+            let done = self.release_names(names, done);
             if done.is_ok() {
                 source.set_name(new.parent, new.name);
             } else if target.is_some() {
@@ -105,8 +105,7 @@ impl Volume {
         let done = match self.protect_both(&old, &new).await {
             Ok(names) => {
                 let done = self.rename_file(caller, &source, target.as_deref(), &old, &new).await;
-                self.release_names(names);
-                done
+                self.release_names(names, done)
             }
             Err(errno) => Err(errno),
         };

@@ -154,3 +154,20 @@ fn a_half_made_copy_of_a_directory_does_not_hide_a_later_attribute() {
         "c0 Mkdir e; on c1>b1 Lookup #0/e: cut b0 c1; c1 Stat e; power b0; mend; c1 SetXattr #1",
     );
 }
+
+#[test]
+fn a_mkdir_that_races_with_the_removal_and_the_rename_of_its_parent_fails_only_without_effect() {
+    check(
+        &volume(2, Single),
+        "c0 Mkdir d; c0 Mkdir e; c1 Stat e
+         c1 Rmdir e &; until c1>b0 FsyncDir &; c0 RenameDirectory e d/e &; c1 Mkdir e/e",
+    );
+}
+
+#[test]
+fn an_rmdir_that_has_lost_its_lock_is_not_acknowledged() {
+    check(
+        &volume(3, Single),
+        "c0 Mkdir d; c0 Rmdir d &; until c0>b1 FsyncDir &; cut b0 c0 &; mend &; c1 Stat d",
+    );
+}
