@@ -27,7 +27,7 @@ pub struct ClusterOptions {
     pub is_fencing_enabled: bool,
     /// Nodes can be fenced without a device in the CIB, by cluster.conf's methods. The daemon sets this.
     pub has_external_fencing: bool,
-    /// A healthy anonymous instance is never stopped only for another to start on its node. Pacemaker 2.1.5 does that.
+    /// A healthy clone instance is never stopped only for another to start on its node. Pacemaker 2.1.5 does that.
     pub keeps_instances: bool,
     /// `stonith-action`: `reboot` or `off`.
     pub fence_action: &'static str,

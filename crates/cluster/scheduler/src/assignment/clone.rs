@@ -4,6 +4,7 @@
 //! then take the best nodes that still have room.
 
 use std::cmp::Reverse;
+use std::collections::HashMap;
 
 use cluster_model::{CloneSet, Role, Score};
 
@@ -52,9 +53,12 @@ impl<'a> Assigner<'_, 'a> {
         }
         let mut instances: Vec<ResourceId> = self[clone].children.clone();
         instances.sort_by_cached_key(|&instance| self.rank(instance));
+        let parts = instances.iter().filter(|_| set.is_unique).flat_map(|&instance| self.family(instance));
+        let own_scores: HashMap<ResourceId, Scores> =
+            parts.map(|part| (part, self[part].scores.clone())).collect();
         self.distribute(clone, set, &instances);
-        if !set.is_unique && self.configuration.options.keeps_instances {
-            self.undo_shuffles(&instances);
+        if self.configuration.options.keeps_instances {
+            self.undo_shuffles(&instances, &own_scores);
         }
         if set.is_promotable {
             self.choose_roles(clone, set);
@@ -113,8 +117,15 @@ impl<'a> Assigner<'_, 'a> {
             has_choice: max < available,
         };
         let mut placed: usize = 0;
+        // A blocked instance cannot leave its node, so no other instance may take its place.
+        for &instance in instances {
+            if self.any_in(instance, |part| part.is_blocked && part.is_active()) {
+                placed += usize::from(self.place_instance(&mut spread, instance, None));
+            }
+        }
         for &instance in instances {
             if let Some(node) = self.current_node(instance)
+                && self[instance].stage == Stage::Unassigned
                 && placed < max
                 && !self[instance].is_failed
                 && self[node].is_available()
@@ -135,8 +146,9 @@ impl<'a> Assigner<'_, 'a> {
         }
     }
 
-    /// Anonymous instances are interchangeable. One that is healthy keeps its node if any instance gets that node.
-    fn undo_shuffles(&mut self, instances: &[ResourceId]) {
+    /// A healthy instance keeps its node if any instance gets that node. Anonymous instances are interchangeable.
+    /// Unique ones have `own_scores` from before the distribution, and exchange their nodes only if those agree.
+    fn undo_shuffles(&mut self, instances: &[ResourceId], own_scores: &HashMap<ResourceId, Scores>) {
         for &instance in instances {
             let [node] = self[instance].running_on[..] else { continue };
             let is_pinned = |one: ResourceId| {
@@ -144,13 +156,23 @@ impl<'a> Assigner<'_, 'a> {
                     || self[one].running_on.iter().any(|&own| self.location(one) == Some(own))
                     || self.any_in(one, |part| !part.is_managed || part.is_failed)
             };
-            let heir: Option<ResourceId> =
-                instances.iter().copied().find(|&other| self.location(other) == Some(node));
-            if let Some(heir) = heir.filter(|&heir| !is_pinned(instance) && !is_pinned(heir)) {
-                for (one, other) in self.family(instance).into_iter().zip(self.family(heir)) {
-                    if let Ok([one, other]) = self.resources.get_disjoint_mut([one.0, other.0]) {
-                        one.swap_assignment(other);
-                    }
+            let pairs = |heir: ResourceId| self.family(instance).into_iter().zip(self.family(heir));
+            let costs_nothing = |(one, other): (ResourceId, ResourceId)| {
+                let Some((own, others)) = own_scores.get(&one).zip(own_scores.get(&other)) else {
+                    return true;
+                };
+                own.get(node) >= others.get(node)
+                    && self.location(instance).is_none_or(|next| others.get(next) >= own.get(next))
+            };
+            let is_heir = |&heir: &ResourceId| {
+                self.location(heir) == Some(node) && !is_pinned(heir) && pairs(heir).all(costs_nothing)
+            };
+            let Some(heir) = instances.iter().copied().find(is_heir).filter(|_| !is_pinned(instance)) else {
+                continue;
+            };
+            for (one, other) in pairs(heir) {
+                if let Ok([one, other]) = self.resources.get_disjoint_mut([one.0, other.0]) {
+                    one.swap_assignment(other);
                 }
             }
         }

@@ -60,7 +60,9 @@ impl<'a> Assigner<'_, 'a> {
         }
         self.add_colocated_preferences(clone, &instances);
         instances.sort_by_cached_key(|&instance| {
-            (Reverse((self[instance].promotion_score, self.role(instance))), self.rank(instance))
+            let claim =
+                (self.cannot_be_demoted(instance), self[instance].promotion_score, self.role(instance));
+            (Reverse(claim), self.rank(instance))
         });
         let is_managed: bool = self[clone].is_managed;
         let mut promoted: Vec<NodeId> = Vec::new();
@@ -162,7 +164,15 @@ impl<'a> Assigner<'_, 'a> {
         }
     }
 
+    /// One unmanaged or blocked member of a cloned group is enough.
+    fn cannot_be_demoted(&self, instance: ResourceId) -> bool {
+        self.any_in(instance, |part| part.is_primitive() && !part.is_managed && part.role == Role::Promoted)
+    }
+
     fn promotable_on(&self, instance: ResourceId) -> Option<NodeId> {
+        if self.cannot_be_demoted(instance) {
+            return self.current_node(instance);
+        }
         let is_eligible = |part: ResourceId| {
             self.location(part).is_some_and(|node| match self[part].is_managed {
                 true => self[part].priority >= Score::ZERO && self[node].is_available(),

@@ -95,7 +95,7 @@ impl<'a> Propagation<'_, 'a> {
         then: ActionId,
         node: Option<NodeId>,
     ) {
-        if rule == Link::INVERSE && self.is_collective(first) {
+        if rule == Link::INVERSE && (self.is_collective(first) || self.is_collective(then)) {
             self.hold_under_blocked(first, then);
         }
         if let Some((first_clone, then_clone)) = self.interleaved_clones(first, then) {
@@ -114,19 +114,28 @@ impl<'a> Propagation<'_, 'a> {
         }
     }
 
-    /// What a blocked primitive of a group or a clone depends on must stay as it is. Pacemaker would stop it.
+    /// What a blocked primitive depends on must stay as it is. Pacemaker stops it if either is in a group or a clone.
     fn hold_under_blocked(&mut self, first: ActionId, then: ActionId) {
         let Action { resource: Some(base), task: task @ (STOP | DEMOTE), .. } = self.plan[then] else {
             return;
         };
-        let lowest: Role = match step_of(self.plan[first].task) {
-            Some(Step::Stop) => Role::Started,
-            Some(Step::Demote) => Role::Promoted,
+        let (step, lowest): (Step, Role) = match step_of(self.plan[first].task) {
+            Some(step @ Step::Stop) => (step, Role::Started),
+            Some(step @ Step::Demote) => (step, Role::Promoted),
             _ => return,
         };
         let cluster: &Cluster<'a> = &self.plan.cluster;
         let dependents = self.plan[first].resource.into_iter().flat_map(|own| cluster.primitives(own));
-        let blocked = dependents.map(|own| &cluster[own]).filter(|own| own.is_blocked && own.role >= lowest);
+        // What is held under a blocked primitive holds its own base in turn.
+        let is_prevented = |&action: &ActionId| {
+            let Action { is_runnable, node, .. } = self.plan[action];
+            !is_runnable && node.is_some_and(|node| cluster[node].is_online)
+        };
+        let is_stuck = |&own: &ResourceId| {
+            cluster[own].is_blocked
+                || cluster[own].is_managed && self.plan.all(own, Task::Do(step)).any(|own| is_prevented(&own))
+        };
+        let blocked = dependents.filter(is_stuck).map(|own| &cluster[own]).filter(|own| own.role >= lowest);
         let nodes: Vec<NodeId> = blocked.flat_map(|own| own.running_on.iter().copied()).collect();
         if nodes.is_empty() {
             return;

@@ -114,6 +114,32 @@ impl<'a> Plan<'a> {
         }
     }
 
+    /// A promotion that needs the room of another instance cannot run without that instance's demotion. The
+    /// milestones only put the two in sequence.
+    pub(super) fn await_demotions(&mut self, id: ResourceId) {
+        let Some(set) = self.cluster[id].clone_set().filter(|set| set.is_promotable) else { return };
+        let instances: Vec<ResourceId> = self.cluster[id].children.clone();
+        let was_promoted = |&&instance: &&ResourceId| self.cluster.role(instance) == Role::Promoted;
+        let is_rising = |&&instance: &&ResourceId| {
+            !was_promoted(&&instance) && self.cluster.next_role(instance) == Some(Role::Promoted)
+        };
+        if instances.iter().filter(|own| was_promoted(own) || is_rising(own)).count() <= set.promoted_max {
+            return;
+        }
+        let required = |instance: &ResourceId, task: Task<'a>| -> Vec<ActionId> {
+            let all = self.cluster.primitives(*instance).into_iter().flat_map(|own| self.all(own, task));
+            all.filter(|&action| self[action].is_required).collect()
+        };
+        let is_falling = |own: &&ResourceId| self.cluster.next_role(**own) != Some(Role::Promoted);
+        let demotions: Vec<ActionId> =
+            instances.iter().filter(is_falling).flat_map(|own| required(own, DEMOTE)).collect();
+        let promotions: Vec<ActionId> =
+            instances.iter().filter(is_rising).flat_map(|own| required(own, PROMOTE)).collect();
+        for &demotion in &demotions {
+            promotions.iter().for_each(|&promotion| self.connect(demotion, promotion, Link::NEEDS_FIRST));
+        }
+    }
+
     fn order_clone(&mut self, id: ResourceId, set: &CloneSet) {
         self.order_own(id, STOPPED, START, Link::SEQUENCE);
         self.order_own(id, START, STARTED, Link::NEEDS_FIRST);

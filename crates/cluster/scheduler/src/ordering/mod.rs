@@ -64,6 +64,10 @@ impl<'a> Plan<'a> {
             self.resolve(order);
         }
         self.order_probes(&orders);
+        for root in self.cluster.roots.clone() {
+            self.await_demotions(root);
+        }
+        self.stop_dependents_before_failed_instances();
         self.wait_for_completion();
         self.propagate();
     }
@@ -156,6 +160,23 @@ impl<'a> Plan<'a> {
                     then,
                     if ends_migration { order.link.without(Link::REQUIRES_THEN) } else { order.link },
                 );
+            }
+        }
+    }
+
+    /// An instance whose probe has failed may be promoted, but gets no demotion to carry the order of its dependents.
+    fn stop_dependents_before_failed_instances(&mut self) {
+        for index in 0..self.edges.len() {
+            let Edge { first, then, link } = self.edges[index];
+            let is_demotion: bool = link.has(Link::INVERSE) && self[then].task == DEMOTE;
+            let Some(clone) = self[then].resource.filter(|_| is_demotion && !self[first].is_migratable)
+            else {
+                continue;
+            };
+            let failed =
+                self.cluster.primitives(clone).into_iter().filter(|&own| self.cluster[own].is_failed);
+            for stop in failed.flat_map(|own| self.all(own, STOP)).collect::<Vec<ActionId>>() {
+                self.connect(first, stop, Link::SEQUENCE);
             }
         }
     }

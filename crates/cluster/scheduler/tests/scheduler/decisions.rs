@@ -190,6 +190,25 @@ fn clones_spread_their_instances() {
 }
 
 #[test]
+fn unique_instances_do_not_trade_places() {
+    let configuration: &str = "primitive u Dummy; clone c u meta globally-unique=true clone-max=3 clone-node-max=2; \
+         location l c 500: n1; primitive d Dummy meta resource-stickiness=100; colocation w inf: d c";
+    let changes = |more: &str| {
+        let mut cluster: Cluster = Cluster::new(&format!("{configuration}; {more}"), "u0 u2 | u1 d");
+        for history in cluster.status.nodes.iter_mut().flat_map(|node| &mut node.resources) {
+            if let Some(number) = history.id.strip_prefix('u').filter(|number| !number.is_empty()) {
+                history.id = format!("u:{number}");
+                history.agent = cluster.configuration.primitive("u").unwrap().agent.clone();
+            }
+        }
+        cluster.status.nodes.iter_mut().for_each(|node| node.resources.retain(|history| history.id != "u"));
+        summary(&cluster.schedule())
+    };
+    assert_eq!(changes(""), "");
+    assert_eq!(changes("location m c -inf: n2"), "Stop u n2; Move d n2 -> n1");
+}
+
+#[test]
 fn the_best_instance_is_promoted() {
     let follower: &str =
         "primitive f Dummy; colocation c inf: f ms:Promoted; order o Mandatory: ms:promote f:start";

@@ -150,6 +150,38 @@ fn nothing_stops_under_a_blocked_resource() {
     check(&format!("{base}; order o Mandatory: b a"), "b a:start,stop/1", "");
     check(&format!("{base}; clone c a; order o Mandatory: b c"), "b a:start,stop/1", "");
     check(&format!("{base}; group g a; order o Mandatory: b g"), "b a:start,stop/1", "");
+    check(&format!("{base}; clone c b; order o Mandatory: c a"), "b a:start,stop/1", "");
+    check(&format!("{base}; group g b; order o Mandatory: g a"), "b a:start,stop/1", "");
+    let between: &str = "primitive m Dummy; clone c m; order o Mandatory: b c; order p Mandatory: c a";
+    check(&format!("{base}; {between}"), "b m a:start,stop/1", "");
+}
+
+#[test]
+fn a_blocked_member_keeps_its_cloned_group_promoted() {
+    let configuration: &str = "primitive p Stateful; primitive q Stateful op monitor interval=9 role=Promoted on-fail=block; \
+         group g p q; clone ms g meta promotable=true; location l ms role=Promoted 500: n2";
+    check(configuration, "p:start,promote q:start,promote,monitor/9 master-p=5 | p q master-p=5", "");
+}
+
+#[test]
+fn dependents_stop_before_an_instance_whose_probe_has_failed() {
+    let configuration: String = format!("{MS} target-role=Stopped; {FOLLOWER}");
+    check(&configuration, "p:probe/1 f", "f stop n1 < p stop n1");
+}
+
+#[test]
+fn nothing_is_promoted_while_a_blocked_dependent_prevents_the_demotion() {
+    let constraints: &str = "colocation c inf: d ms:Promoted; order o Mandatory: ms:promote d:start";
+    for (dependent, id) in [
+        ("primitive d Dummy", "d"),
+        ("primitive f Dummy; clone d f", "f"),
+        ("primitive f Dummy; group d f", "f"),
+    ] {
+        let configuration: String =
+            format!("{MS}; {dependent}; {constraints}; location l ms role=Promoted -inf: n1");
+        let status: String = format!("p:promote {id}:start,stop/1 master-p=5 | p master-p=5");
+        check(&configuration, &status, "");
+    }
 }
 
 #[test]
