@@ -149,7 +149,12 @@ impl Instance {
 
     /// The level that it certainly has.
     pub fn at_least(&self) -> Level {
+        let mut records = self.history.iter().flat_map(|history| &history.operations);
         match self.condition {
+            // The source of a migration keeps its level until its stop, but the resource has left.
+            _ if records.any(|record| record.action == "migrate_to" && !record.is_last_failure) => {
+                Level::Stopped
+            }
             Condition::Good => self.level.min(self.running.and_then(Verb::leads_to).unwrap_or(self.level)),
             _ => Level::Stopped,
         }

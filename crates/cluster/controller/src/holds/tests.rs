@@ -1,4 +1,6 @@
 use cluster_cib::{crm, empty, read};
+use cluster_manager_api::History;
+use cluster_model::OperationRecord;
 use conf::Sources;
 
 use super::*;
@@ -104,6 +106,16 @@ fn a_resource_that_ran_on_a_member_may_be_recovered() {
     let report = Report::from([("db".to_owned(), Instance { level: Level::Started, ..Instance::default() })]);
     accounted.observe(&configuration(&text), &[("a".to_owned(), report)].into());
     assert_eq!(listed(&holds(&text, AbsenceState::Lost, &accounted, |_| ())), "san");
+}
+
+#[test]
+fn a_resource_that_has_migrated_away_may_be_on_the_lost_node() {
+    let mut accounted = Accounted::default();
+    let departure = OperationRecord { action: "migrate_to".to_owned(), ..OperationRecord::default() };
+    let history = Some(History { operations: vec![departure], ..History::default() });
+    let source = Instance { level: Level::Started, history, ..Instance::default() };
+    accounted.observe(&configuration(DB), &[("a".to_owned(), [("db".to_owned(), source)].into())].into());
+    assert_eq!(listed(&holds(DB, AbsenceState::Lost, &accounted, |_| ())), "db");
 }
 
 #[test]
