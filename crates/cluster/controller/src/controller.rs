@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_manager_api::{Level, Report, Verb, absent_status, as_scheduled};
+use cluster_manager_api::{Level, Report, absent_status, as_scheduled};
 use cluster_model::{Attributes, Configuration, Node, NodeStatus, Primitive, Status, components, exit_code};
 use cluster_scheduler::{Action, ActionKind, AgentAction, FenceAction, Transition, schedule};
 use units::Instant;
@@ -30,6 +30,13 @@ const RETRY_DELAY: Duration = Duration::from_secs(2);
 /// A transition may leave work that only the next one sees, so the scheduler runs again after it. This many such
 /// runs in a row bound a placement that oscillates.
 const FOLLOW_UPS_MAX: u32 = 4;
+
+/// Agents change their promotion scores when they start and stop. If each change aborted the transition, a restart
+/// could be abandoned halfway again and again. After this many such aborts, transitions run to their end.
+const INTERRUPTIONS_MAX: u32 = 16;
+
+/// The longest time for which a changed attribute then stays unheeded.
+const DEFERRAL_MAX: Duration = Duration::from_secs(30);
 
 /// What the controller's caller must do.
 #[derive(Clone, Debug)]
@@ -69,6 +76,8 @@ pub struct Controller {
     has_acted: bool,
     /// The number of transitions since the last unforeseen event.
     follow_ups: u32,
+    /// The number of transitions that changed attributes have aborted since any other unforeseen event.
+    interruptions: u32,
     /// When the scheduler runs again although nothing has changed.
     recheck: Option<Instant>,
     /// The members that are being fenced.
@@ -95,6 +104,7 @@ impl Controller {
             is_outdated: true,
             has_acted: false,
             follow_ups: 0,
+            interruptions: 0,
             recheck: None,
             fencing: BTreeSet::new(),
             obstacles: BTreeMap::new(),
@@ -130,8 +140,9 @@ impl Controller {
     }
 
     pub fn receive(&mut self, node: &str, report: MemberReport, now: Time) {
+        let was_idle: bool = !self.is_in_transition();
         let Some(member) = self.members.get_mut(node) else { return };
-        let News { succeeded, is_surprising, is_futile } = member.receive(report);
+        let News { succeeded, is_surprising, has_new_attributes, is_futile } = member.receive(report);
         for (number, index) in succeeded {
             let transition =
                 self.current.iter_mut().chain(&mut self.aborted).find(|own| own.number() == number);
@@ -141,8 +152,13 @@ impl Controller {
             // What depends on the failed action stays blocked until then.
             self.follow_ups = FOLLOW_UPS_MAX;
             self.recheck_by(now.monotonic + RETRY_DELAY);
-        } else if is_surprising {
+        } else if is_surprising || has_new_attributes && was_idle {
             self.abort();
+        } else if has_new_attributes && self.interruptions < INTERRUPTIONS_MAX {
+            self.interruptions += 1;
+            self.reschedule();
+        } else if has_new_attributes {
+            self.recheck_by(now.monotonic + DEFERRAL_MAX);
         }
     }
 
@@ -163,6 +179,11 @@ impl Controller {
     }
 
     fn abort(&mut self) {
+        self.interruptions = 0;
+        self.reschedule();
+    }
+
+    fn reschedule(&mut self) {
         (self.is_outdated, self.follow_ups) = (true, 0);
         if let Some(mut transition) = self.current.take() {
             transition.abort();
@@ -190,9 +211,10 @@ impl Controller {
                 self.aborted.push(transition);
             }
         }
-        let is_due: bool = self.recheck.take_if(|recheck| *recheck <= now.monotonic).is_some();
-        if is_due || !self.frozen.is_subset(&self.busy_components()) {
+        if self.recheck.take_if(|recheck| *recheck <= now.monotonic).is_some() {
             self.abort();
+        } else if !self.frozen.is_subset(&self.busy_components()) {
+            self.reschedule();
         }
         self.advance(now, &mut orders);
         let is_finished: bool = self.has_acted && !self.is_in_transition();
@@ -327,9 +349,6 @@ impl Controller {
                 let mut issued = self.members.get(&node).into_iter().flat_map(Member::issued);
                 let is_repeated: bool = is_unfencing(&task) && issued.any(|own| is_unfencing(&own.task));
                 drop(issued);
-                if self.exceeds_promoted_max(&node, &task) {
-                    continue;
-                }
                 let is_frozen: bool =
                     is_repeated || task.resource().is_some_and(|id| frozen.contains(&self.components.of(id)));
                 let Some(member) =
@@ -351,29 +370,6 @@ impl Controller {
                 orders.push(Order::Task { node, number, task });
             }
         }
-    }
-
-    /// The scheduler can plan a promotion although the demotion that makes room for it is blocked.
-    fn exceeds_promoted_max(&self, node: &str, task: &Task) -> bool {
-        let Some(resource) = task.resource().filter(|_| task.action() == Some("promote")) else {
-            return false;
-        };
-        let max: Option<usize> = self
-            .configuration
-            .locate(resource)
-            .and_then(|(top, _)| top.as_clone())
-            .map(|clone| clone.promoted_max);
-        let mut promoted: usize = 0;
-        for (name, member) in self.members.iter().filter(|(name, _)| !self.excluded.contains(*name)) {
-            for (id, instance) in member.outlook().into_iter().flatten() {
-                let is_sibling: bool =
-                    primitive_id(&id) == primitive_id(resource) && (name != node || id != resource);
-                let is_promoted: bool =
-                    instance.level == Level::Promoted || instance.running == Some(Verb::Promote);
-                promoted += usize::from(is_sibling && is_promoted);
-            }
-        }
-        max.is_some_and(|max| promoted >= max)
     }
 
     /// Whether more will happen without a new event.

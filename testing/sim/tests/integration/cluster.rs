@@ -25,8 +25,21 @@ fn a_resource_that_is_active_twice_is_detected() {
     assert!(faults.any(|fault| fault.contains("twice")));
 }
 
-/// A blocked dependent keeps the promoted instance from being demoted, and a location prefers another node.
 #[test]
-fn a_promotion_waits_for_a_blocked_demotion() {
-    assert_eq!(sim::cluster::resources::run(2389, false).fault, None);
+fn regression_seeds_of_the_resource_manager_pass() {
+    let seeds: [(u64, &str); 10] = [
+        (2389, "a promotion did not wait for a demotion that a blocked dependent prevented"),
+        (3082, "unique instances traded places without end"),
+        (3488, "a clone stopped under a blocked primitive"),
+        (5054, "an instance stopped under its dependent after a failed probe"),
+        (5149, "a resource started although its migration's target was lost and not fenced"),
+        (8771, "promotion scores interrupted a move again and again"),
+        (14671, "a cloned group was promoted although a blocked member was still promoted elsewhere"),
+        (14696, "promotion scores interrupted a restart again and again"),
+        (20343, "an instance started on the node of a blocked one"),
+        (28550, "a primitive stopped under a clone that a blocked dependent kept active"),
+    ];
+    for (seed, defect) in seeds {
+        assert_eq!(sim::cluster::resources::run(seed, false).fault, None, "{defect}");
+    }
 }

@@ -36,6 +36,8 @@ pub(super) struct News {
     pub succeeded: Vec<(u64, usize)>,
     /// Something has happened that the transition did not foresee.
     pub is_surprising: bool,
+    /// A node attribute has changed, such as a promotion score.
+    pub has_new_attributes: bool,
     /// A task has failed without leaving a trace, so the scheduler would only repeat it.
     pub is_futile: bool,
 }
@@ -167,9 +169,8 @@ fn compare(old: &MemberReport, new: &MemberReport, ended: &[Issued]) -> News {
     let unknown: Instance = Instance::unknown();
     let both = |id: &str| [old, new].map(|member| member.report.get(id).unwrap_or(&unknown));
     let state = |instance: &Instance| (instance.level, instance.condition);
-    let is_unchanged = |[old, new]: [&Instance; 2]| {
-        (old.failures, &old.failure, old.promotion_score) == (new.failures, &new.failure, new.promotion_score)
-    };
+    let is_unchanged =
+        |[old, new]: [&Instance; 2]| (old.failures, &old.failure) == (new.failures, &new.failure);
     let mut news: News = News::default();
     let mut foreseen: BTreeSet<&str> = BTreeSet::new();
     for issued in ended {
@@ -192,9 +193,10 @@ fn compare(old: &MemberReport, new: &MemberReport, ended: &[Issued]) -> News {
     };
     let are_attributes_changed: bool = published(old) != published(new);
     news.is_futile &= !are_attributes_changed;
-    news.is_surprising |= are_attributes_changed
-        || old.is_leaving != new.is_leaving
-        || !old.report.keys().chain(new.report.keys()).all(is_explained);
+    let ids = || old.report.keys().chain(new.report.keys());
+    news.has_new_attributes = are_attributes_changed
+        || ids().map(|id| both(id)).any(|[old, new]| old.promotion_score != new.promotion_score);
+    news.is_surprising |= old.is_leaving != new.is_leaving || !ids().all(is_explained);
     news
 }
 

@@ -13,6 +13,8 @@ struct Instance {
     level: Level,
     /// Its monitor fails.
     is_broken: bool,
+    /// Its migration has succeeded, so only a stop is left to do here.
+    has_left: bool,
 }
 
 #[derive(Default)]
@@ -81,11 +83,14 @@ impl Agents {
             _ => return Ok(()),
         };
         let instance: &mut Instance =
-            self.instances.entry(key).or_insert(Instance { level, is_broken: false });
-        instance.level = instance.level.max(level);
+            self.instances.entry(key).or_insert(Instance { level, is_broken: false, has_left: false });
+        (instance.level, instance.has_left) = (instance.level.max(level), false);
         let source =
             self.migrations.get(id).filter(|(_, target)| call.action == "migrate_from" && target == node);
-        let is_other = |other: &str| source.is_none_or(|(source, _)| source != other);
+        let has_left = |other: &str| {
+            self.instances.get(&(other.to_owned(), id.to_owned())).is_some_and(|own| own.has_left)
+        };
+        let is_other = |other: &str| source.is_none_or(|(source, _)| source != other) && !has_left(other);
         let mut nodes: Vec<&str> = self.nodes(primitive_id(id), level);
         nodes.retain(|other| is_other(other));
         let Some(limit) =
@@ -142,7 +147,7 @@ impl Agents {
                 instance.into_iter().for_each(|instance| instance.is_broken = true);
                 exit_code::GENERIC
             }
-            ("monitor", Some(Instance { level: Level::Promoted, is_broken: true })) => {
+            ("monitor", Some(Instance { level: Level::Promoted, is_broken: true, .. })) => {
                 exit_code::FAILED_PROMOTED
             }
             ("monitor", Some(Instance { is_broken: true, .. })) => exit_code::GENERIC,
@@ -159,6 +164,12 @@ impl Agents {
             (_, Some(_)) => exit_code::SUCCESS,
             (_, None) => exit_code::NOT_RUNNING,
         };
+        let arrival =
+            self.migrations.get(&call.resource).filter(|_| call.action == "migrate_from" && exit_code == 0);
+        if let Some(source) = arrival.and_then(|(source, _)| self.instances.get_mut(&(source.clone(), key.1)))
+        {
+            source.has_left = true;
+        }
         // The second member of a group can reload.
         let restart_parameters: Option<Vec<String>> =
             primitive_id(&call.resource).ends_with("-1").then(Vec::new);
