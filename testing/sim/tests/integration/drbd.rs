@@ -59,6 +59,8 @@ const REGRESSION_SEEDS: &[u64] = &[
     12021344,
     // A Primary read from its Inconsistent disk, although the source had failed before it sent its bitmap.
     12222046,
+    // One of two Primaries detached, missed the other's new UUID, and continued from its stale disk.
+    12596079,
 
     // --- False or missed split brains ---
     // A source crashed before its sync UUID was durable.

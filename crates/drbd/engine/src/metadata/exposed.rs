@@ -12,7 +12,7 @@ fn is_same_generation(a: u64, b: u64) -> bool {
 pub struct ExposedData {
     /// The UUID of the data that applications saw last, or 0 (`ed_uuid`).
     uuid: u64,
-    /// This diskless node has completed writes on the peer's disk, and the peer has not sent its new UUID
+    /// This diskless node or a Primary peer writes to the peer's disk, and the peer has not sent its new UUID
     /// yet. A local disk would lack those writes even if it had the UUID that applications have seen.
     is_overtaken: bool,
     /// Set if the local disk failed while a new current UUID was being written: the new UUID, and the
@@ -79,8 +79,8 @@ impl ExposedData {
         self.unexposed = None;
     }
 
-    /// Records that a write has completed on the peer's disk only.
-    pub fn diskless_write_completed(&mut self) {
+    /// Records that only the peer's disk gets a write that applications see.
+    pub fn mark_overtaken(&mut self) {
         self.is_overtaken = true;
     }
 

@@ -228,7 +228,7 @@ impl Resource {
         }
         // The write may complete much later, and a disk that is attached until then would lack it.
         if device.disk.is_none() && fragment.is_safe(state) {
-            device.exposed.diskless_write_completed();
+            device.exposed.mark_overtaken();
         }
         device.release_extents(fragment.owned_extents(), self.ctx.now);
         self.release_gate(volume, fragment.range());
@@ -262,7 +262,7 @@ impl Resource {
         let outcome = if write.failed || is_lost { Err(RequestError::Io) } else { Ok(None) };
         let is_elsewhere = device.disk.is_none() && device.state().pdsk == D::UpToDate;
         if is_elsewhere && outcome.is_ok() {
-            device.exposed.diskless_write_completed();
+            device.exposed.mark_overtaken();
         }
         self.ctx.out.push(Action::Complete { volume, request, outcome });
         if let Some(payload) = write.payload {

@@ -313,6 +313,9 @@ impl Resource {
             && let Some(peer) = &device.uuid_exchange.peer()
         {
             device.exposed.switch_to_peer(peer.current);
+            if device.state().peer == Role::Primary {
+                device.exposed.mark_overtaken();
+            }
         }
         let waiting = device.disk.as_mut().map(|disk| disk.activity_log.withdraw()).unwrap_or_default();
         let admitted = device.disk.as_mut().map(|disk| disk.activity_log.committed()).unwrap_or_default();
