@@ -211,7 +211,7 @@ impl Resource {
         let Some(device) = self.devices.get_mut(&volume) else { return };
         let state: State = device.state();
         let Some(fragment) = device.requests.fragment_mut(tag).filter(|f| f.is_finished()) else { return };
-        if self.suspended.no_data {
+        if self.suspended.no_data || self.suspended.fencing {
             fragment.freeze_if_lost(state);
         }
         if fragment.is_frozen() {
