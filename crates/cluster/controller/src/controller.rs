@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_manager_api::{Level, Report, absent_status, as_scheduled};
+use cluster_manager_api::{Level, Report, Verb, absent_status, as_scheduled};
 use cluster_model::{Attributes, Configuration, Node, NodeStatus, Primitive, Status, components, exit_code};
 use cluster_scheduler::{Action, ActionKind, AgentAction, FenceAction, Transition, schedule};
 use units::Instant;
@@ -32,8 +32,8 @@ const RETRY_DELAY: Duration = Duration::from_secs(2);
 const FOLLOW_UPS_MAX: u32 = 4;
 
 /// Agents change their promotion scores when they start and stop. If each change aborted the transition, a restart
-/// could be abandoned halfway again and again. After this many such aborts, transitions run to their end.
-const INTERRUPTIONS_MAX: u32 = 16;
+/// could be abandoned halfway again and again. After this many such aborts behind a stop, transitions run to their end.
+const INTERRUPTIONS_MAX: u32 = 8;
 
 /// The longest time for which a changed attribute then stays unheeded.
 const DEFERRAL_MAX: Duration = Duration::from_secs(30);
@@ -74,9 +74,11 @@ pub struct Controller {
     is_outdated: bool,
     /// The current transition has issued a task.
     has_acted: bool,
+    /// The current transition has issued a stop.
+    has_stopped: bool,
     /// The number of transitions since the last unforeseen event.
     follow_ups: u32,
-    /// The number of transitions that changed attributes have aborted since any other unforeseen event.
+    /// The number of transitions that changed attributes have aborted behind a stop, since any other unforeseen event.
     interruptions: u32,
     /// When the scheduler runs again although nothing has changed.
     recheck: Option<Instant>,
@@ -103,6 +105,7 @@ impl Controller {
             frozen: HashSet::new(),
             is_outdated: true,
             has_acted: false,
+            has_stopped: false,
             follow_ups: 0,
             interruptions: 0,
             recheck: None,
@@ -155,7 +158,7 @@ impl Controller {
         } else if is_surprising || has_new_attributes && was_idle {
             self.abort();
         } else if has_new_attributes && self.interruptions < INTERRUPTIONS_MAX {
-            self.interruptions += 1;
+            self.interruptions += u32::from(self.current.is_some() && self.has_stopped);
             self.reschedule();
         } else if has_new_attributes {
             self.recheck_by(now.monotonic + DEFERRAL_MAX);
@@ -233,6 +236,9 @@ impl Controller {
             let before: usize = orders.len();
             self.issue(&mut transition, &self.frozen.clone(), orders);
             self.has_acted |= orders.len() > before;
+            let is_stop =
+                |order: &Order| matches!(order, Order::Task { task, .. } if task.action() == Some("stop"));
+            self.has_stopped |= orders[before..].iter().any(is_stop);
             self.current = Some(transition);
         }
     }
@@ -303,7 +309,8 @@ impl Controller {
         self.waiting = &self.held | &self.active_on_condemned(&actions);
         self.transitions += 1;
         self.current = Some(Progress::new(self.transitions, actions));
-        (self.frozen, self.is_outdated, self.has_acted) = (self.busy_components(), false, false);
+        self.frozen = self.busy_components();
+        (self.is_outdated, self.has_acted, self.has_stopped) = (false, false, false);
     }
 
     /// Absent nodes appear as cleanly down. What may still run on them is in `held`.
@@ -349,6 +356,9 @@ impl Controller {
                 let mut issued = self.members.get(&node).into_iter().flat_map(Member::issued);
                 let is_repeated: bool = is_unfencing(&task) && issued.any(|own| is_unfencing(&own.task));
                 drop(issued);
+                if self.exceeds_promoted_max(&node, &task) {
+                    continue;
+                }
                 let is_frozen: bool =
                     is_repeated || task.resource().is_some_and(|id| frozen.contains(&self.components.of(id)));
                 let Some(member) =
@@ -370,6 +380,29 @@ impl Controller {
                 orders.push(Order::Task { node, number, task });
             }
         }
+    }
+
+    /// After a failed demotion and a failed stop, the history no longer tells the scheduler that an instance is promoted.
+    fn exceeds_promoted_max(&self, node: &str, task: &Task) -> bool {
+        let Some(resource) = task.resource().filter(|_| task.action() == Some("promote")) else {
+            return false;
+        };
+        let max: Option<usize> = self
+            .configuration
+            .locate(resource)
+            .and_then(|(top, _)| top.as_clone())
+            .map(|clone| clone.promoted_max);
+        let mut promoted: usize = 0;
+        for (name, member) in self.members.iter().filter(|(name, _)| !self.excluded.contains(*name)) {
+            for (id, instance) in member.outlook().into_iter().flatten() {
+                let is_sibling: bool =
+                    primitive_id(&id) == primitive_id(resource) && (name != node || id != resource);
+                let is_promoted: bool =
+                    instance.level == Level::Promoted || instance.running == Some(Verb::Promote);
+                promoted += usize::from(is_sibling && is_promoted);
+            }
+        }
+        max.is_some_and(|max| promoted >= max)
     }
 
     /// Whether more will happen without a new event.

@@ -138,3 +138,16 @@ fn a_cleanup_neither_duplicates_nor_restarts_an_active_resource() {
     assert_eq!(cluster.running(), ["probe r on b"]);
     assert!(cluster.settle().is_empty());
 }
+
+#[test]
+fn nothing_is_promoted_beside_an_instance_that_could_be_neither_demoted_nor_stopped() {
+    let text = "primitive p ocf:test:a op stop on-fail=block\nclone ms p meta promotable=true";
+    let mut cluster = Cluster::new(text);
+    assert!(cluster.settle().concat().contains("promote p on a"));
+    cluster.configure(&format!("{text}\nlocation l ms role=Promoted 100: b"));
+    for call in ["demote p on a", "stop p on a"] {
+        cluster.settle_except(call);
+        cluster.finish(call, Some(1));
+    }
+    assert!(!cluster.settle().concat().contains("promote"));
+}

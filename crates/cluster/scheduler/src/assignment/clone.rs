@@ -116,16 +116,17 @@ impl<'a> Assigner<'_, 'a> {
             counts: vec![0; self.nodes.len()],
             has_choice: max < available,
         };
-        let mut placed: usize = 0;
         // A blocked instance cannot leave its node, so no other instance may take its place.
-        for &instance in instances {
-            if self.any_in(instance, |part| part.is_blocked && part.is_active()) {
-                placed += usize::from(self.place_instance(&mut spread, instance, None));
-            }
-        }
+        let is_blocked =
+            |&instance: &ResourceId| self.any_in(instance, |part| part.is_blocked && part.is_active());
+        let blocked: Vec<(ResourceId, NodeId)> = (instances.iter().copied().filter(is_blocked))
+            .filter_map(|instance| Some((instance, self.current_node(instance)?)))
+            .collect();
+        blocked.iter().for_each(|(_, node)| spread.counts[node.0] += 1);
+        let mut placed: usize = blocked.len();
         for &instance in instances {
             if let Some(node) = self.current_node(instance)
-                && self[instance].stage == Stage::Unassigned
+                && !blocked.contains(&(instance, node))
                 && placed < max
                 && !self[instance].is_failed
                 && self[node].is_available()
@@ -133,6 +134,12 @@ impl<'a> Assigner<'_, 'a> {
             {
                 placed += usize::from(self.place_instance(&mut spread, instance, Some(node)));
             }
+        }
+        for (instance, node) in blocked {
+            let reserved: usize = spread.counts[node.0];
+            spread.counts[node.0] -= 1;
+            self.place_instance(&mut spread, instance, None);
+            spread.counts[node.0] = reserved;
         }
         for &instance in instances {
             if self[instance].stage != Stage::Unassigned {

@@ -164,6 +164,12 @@ fn a_blocked_member_keeps_its_cloned_group_promoted() {
 }
 
 #[test]
+fn a_blocked_member_does_not_displace_another_instance_of_its_group() {
+    let configuration: &str = "primitive p Dummy; primitive q Dummy; group g p q; clone c g";
+    check(configuration, "p q:start,stop/1 | p q", "");
+}
+
+#[test]
 fn dependents_stop_before_an_instance_whose_probe_has_failed() {
     let configuration: String = format!("{MS} target-role=Stopped; {FOLLOWER}");
     check(&configuration, "p:probe/1 f", "f stop n1 < p stop n1");
