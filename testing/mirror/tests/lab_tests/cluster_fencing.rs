@@ -168,6 +168,27 @@ fn ignoring_quorum_allows_fencing_but_no_writes() {
 }
 
 #[test]
+fn a_minority_fences_itself_outside_maintenance_and_does_not_wait_for_the_device() {
+    if !can_run("a_minority_fences_itself_outside_maintenance_and_does_not_wait_for_the_device") {
+        return;
+    }
+    let text =
+        format!("{DEVICE}\n{SERVICE}\nlocation on-c service 100: c\nproperty no-quorum-policy=suicide");
+    let cluster = Cluster::start("suicide", 3, &text);
+    cluster.wait("c", RUNS_SERVICE);
+    cluster.lab.inside("c", "touch /run/hang");
+    cluster.lab.fault(&["link-down", "c"]);
+    cluster.wait("c", &format!("grep -x 'reboot c' /run/fenced && ! {RUNS_SERVICE}"));
+
+    cluster.wait("a", "crm_mon -1 | grep -F 'OFFLINE: [ c ]'");
+    cluster.configure("property maintenance-mode=true");
+    cluster.lab.fault(&["link-down", "a"]);
+    cluster.wait("a", "! corosync-quorumtool -s");
+    std::thread::sleep(TAKEOVER * 3);
+    cluster.lab.inside("a", "! grep -x 'reboot a' /run/fenced");
+}
+
+#[test]
 fn the_node_with_the_higher_priority_shoots_first() {
     if !can_run("the_node_with_the_higher_priority_shoots_first") {
         return;

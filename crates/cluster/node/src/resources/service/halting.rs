@@ -4,14 +4,15 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
+use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use cluster_controller::{Extent, Halt, Task, kept_without_quorum, limits, primitive_id};
 use cluster_manager_api::{Condition, Instance, Level, Reply, Report, Request};
-use cluster_model::{Call, Configuration, NoQuorumPolicy, Takeover};
+use cluster_model::{Call, ClusterOptions, Configuration, NoQuorumPolicy, Takeover};
 
 use super::ResourceService;
-use crate::node::MembershipStatus;
+use crate::node::{MembershipStatus, Node};
 use crate::resources::message::wire_view_id;
 use crate::resources::now;
 
@@ -21,6 +22,7 @@ impl ResourceService {
     /// Stops what runs here when the others may go on without this node, and ends the sessions of earlier views.
     pub fn guard(self: &Arc<Self>, shutdown: &AtomicBool) {
         let mut before: MembershipStatus = self.node.membership();
+        let mut self_fencing: Option<JoinHandle<()>> = None;
         while !shutdown.load(Relaxed) {
             // A new view gets its write lease in less than this, even from a witness that waits for lost nodes.
             let now: MembershipStatus = self.node.wait_for_membership_change(&before, self.node.token() * 2);
@@ -35,6 +37,8 @@ impl ResourceService {
                 self.recover_from_eviction(now.evictions);
             }
             if now == before && now.is_cut_off {
+                self_fencing =
+                    self_fencing.filter(|thread| !thread.is_finished()).or_else(|| self.fence_self());
                 self.apply_no_quorum_policy();
             }
             if !now.is_cut_off {
@@ -56,19 +60,31 @@ impl ResourceService {
         self.changed.notify_all();
     }
 
+    /// Starts this node's fencing if `no-quorum-policy=suicide` applies. The resources must not wait for it, because
+    /// a node that is cut off may be unable to reach its fence device.
+    fn fence_self(&self) -> Option<JoinHandle<()>> {
+        let configuration: Arc<Configuration> = Arc::clone(self.state().cib.configuration());
+        let options: &ClusterOptions = &configuration.options;
+        // As in Pacemaker, a node that has never had quorum only waits for it.
+        let is_due: bool = options.no_quorum_policy == NoQuorumPolicy::Suicide
+            && options.is_fencing_enabled
+            && !options.is_in_maintenance
+            && self.node.write_lease_deadline_ns().is_some();
+        let node: Arc<Node> = Arc::clone(&self.node);
+        let fence = move || {
+            if let Err(why) = node.fence_self() {
+                tracing::error!(
+                    why = why.to_string(),
+                    "cannot fence this node for no-quorum-policy=suicide, so it stops its resources instead; check the fence device"
+                );
+            }
+        };
+        is_due.then(|| std::thread::spawn(fence))
+    }
+
     fn apply_no_quorum_policy(self: &Arc<Self>) {
         let configuration: Arc<Configuration> = Arc::clone(self.state().cib.configuration());
         let policy: NoQuorumPolicy = configuration.options.no_quorum_policy;
-        // As in Pacemaker, a node that has never had quorum only waits for it.
-        if policy == NoQuorumPolicy::Suicide
-            && self.node.write_lease_deadline_ns().is_some()
-            && let Err(why) = self.node.fence_self()
-        {
-            tracing::error!(
-                why = why.to_string(),
-                "cannot fence this node for no-quorum-policy=suicide, so it stops its resources instead; check the fence device"
-            );
-        }
         let extent: Extent = if policy == NoQuorumPolicy::Demote { Extent::Demote } else { Extent::Stop };
         self.halt(
             "quorum was lost",
