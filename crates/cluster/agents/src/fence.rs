@@ -93,6 +93,8 @@ fn spawn(
     input.extend(options.iter().map(|(key, value)| format!("{key}={value}").replace('\n', " ") + "\n"));
     let mut command: Command = Command::new(program);
     tools::prefer(&mut command);
+    // With this, the agents drop their own timeouts in favour of the caller's.
+    command.env("PCMK_service", "pacemaker-fenced");
     run_to_completion(&mut command, &input, timeout)
         .map_err(|source| FenceError::Spawn { agent: name(program), source })
 }

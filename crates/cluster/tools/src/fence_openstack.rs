@@ -94,7 +94,7 @@ fn log_in(options: &Options) -> CommandResult<Cloud> {
     let account: Account = options.account()?;
     let http: Http = Http {
         timeout: Duration::from_secs(options.apitimeout),
-        cacert: account.get("cacert").map(str::to_owned),
+        cacert: account.cacert().map(str::to_owned),
         is_insecure: !account.verifies_certificates(),
     };
     Ok(Cloud::log_in(http, &account)?)
@@ -117,7 +117,9 @@ fn power_on(cloud: &Cloud, servers: &mut [Server], options: &Options) -> Command
 /// the wait.
 fn set_power_and_wait(cloud: &Cloud, server: &mut Server, is_on: bool, options: &Options) -> CommandResult {
     let wanted: &str = if is_on { "ACTIVE" } else { "SHUTOFF" };
-    let is_limited: bool = !options.disable_timeout.as_deref().is_some_and(cluster_cib::is_yes);
+    let has_fencer: bool = std::env::var_os("PCMK_service").is_some_and(|name| name == "pacemaker-fenced");
+    let is_limited: bool = options.power_timeout > 0
+        && !options.disable_timeout.as_deref().map_or(has_fencer, cluster_cib::is_yes);
     let interval: Duration = options.stonith_status_sleep.map_or(POLL_INTERVAL, Duration::from_secs);
     let (began, mut is_accepted, mut conflicts): (Instant, bool, u32) = (Instant::now(), false, 0);
     let mut obstacle: String = String::new();

@@ -30,6 +30,10 @@ fn file_error(path: &Path, why: impl ToString) -> AccountError {
     AccountError::File { path: path.to_owned(), why: why.to_string() }
 }
 
+fn is_no(value: &str) -> bool {
+    ["false", "no", "off", "n", "0"].iter().any(|word| value.eq_ignore_ascii_case(word))
+}
+
 impl Account {
     /// An empty value changes nothing.
     pub fn set(&mut self, name: &str, value: &str) {
@@ -90,8 +94,13 @@ impl Account {
     }
 
     pub fn verifies_certificates(&self) -> bool {
-        self.get("verify").is_none_or(cluster_cib::is_yes)
-            && !self.get("insecure").is_some_and(cluster_cib::is_yes)
+        !self.get("verify").is_some_and(is_no) && !self.get("insecure").is_some_and(cluster_cib::is_yes)
+    }
+
+    /// The file with the CA certificates. `verify` is either a boolean or such a file.
+    pub fn cacert(&self) -> Option<&str> {
+        let is_file = |value: &&str| !is_no(value) && !cluster_cib::is_yes(value);
+        self.get("cacert").or(self.get("verify").filter(is_file))
     }
 
     /// The domain of the `user` or the `project`.

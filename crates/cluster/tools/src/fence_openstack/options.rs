@@ -78,10 +78,10 @@ pub struct Options {
     /// The timeout for each API request, in seconds
     #[arg(long, default_value_t = 60)]
     pub apitimeout: u64,
-    /// The timeout for a server to power off or on, in seconds
+    /// The timeout for a server to power off or on, in seconds; 0 for none
     #[arg(long, default_value_t = 120)]
     pub power_timeout: u64,
-    /// With true, wait for the server until the caller gives up
+    /// With true, wait for the server until the caller gives up; the default when the cluster is the caller
     #[arg(long)]
     pub disable_timeout: Option<String>,
     /// Seconds to wait before powering a server off

@@ -92,10 +92,30 @@ fn passing_errors_do_not_end_the_fencing() {
 
 #[test]
 fn a_server_that_stays_on_is_not_fenced() {
-    let (host, served) = cloud(vec![(201, TOKENS.into()), server("ACTIVE"), empty(202), server("ERROR")]);
-    let why = run(&host, &format!("plug={ID}\npower_timeout=0")).unwrap_err();
-    assert_eq!(why, "drbd1 is ERROR after 0 s, not SHUTOFF");
+    let (host, served) =
+        cloud(vec![(201, TOKENS.into()), server("ACTIVE"), empty(202), server("ERROR"), server("ERROR")]);
+    let why = run(&host, &format!("plug={ID}\npower_timeout=2\nstonith_status_sleep=2")).unwrap_err();
+    assert_eq!(why, "drbd1 is ERROR after 2 s, not SHUTOFF");
     served.join().unwrap();
+}
+
+#[test]
+fn a_power_timeout_of_zero_is_no_limit() {
+    let (host, served) =
+        cloud(vec![(201, TOKENS.into()), server("ACTIVE"), empty(202), server("ACTIVE"), server("SHUTOFF")]);
+    run(&host, &format!("action=off\nplug={ID}\npower_timeout=0")).unwrap();
+    served.join().unwrap();
+}
+
+#[test]
+fn verify_is_a_boolean_or_a_file_of_certificates() {
+    for (value, verifies, cacert) in
+        [("True", true, None), ("False", false, None), ("/ca.pem", true, Some("/ca.pem"))]
+    {
+        let mut account = Account::default();
+        account.set("verify", value);
+        assert_eq!((account.verifies_certificates(), account.cacert()), (verifies, cacert), "{value}");
+    }
 }
 
 #[test]
