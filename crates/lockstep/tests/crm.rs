@@ -65,6 +65,7 @@ fn a_misspelling_is_refused_only_when_it_is_new() {
     let cib: Cib = Cib::new();
     cib.refuses("configure primitive x ocf:lockstep:IPadr2", "", "did you mean `ocf:lockstep:IPaddr2`?");
     cib.refuses("configure primitive x ocf:lockstep:IPaddr2 ipp=192.0.2.1", "", "did you mean `ip`?");
+    cib.refuses("resource param running set binfil /bin/true", "", "did you mean `binfile`?");
     cib.run(&format!("-F configure primitive x {ADDRESS} nicc=eth0"));
     cib.run("configure monitor x 10s:20s");
     assert_eq!(
@@ -154,4 +155,23 @@ fn agents_are_listed_and_described() {
     assert!(cib.run("ra list ocf lockstep").lines().any(|line| line == "IPaddr2"));
     assert!(cib.run("ra info ocf:lockstep:IPaddr2").contains("\nip*"));
     cib.refuses("ra info ocf:lockstep:IPadr2", "", "did you mean");
+}
+
+#[test]
+fn clearing_a_clone_removes_the_bans_that_name_its_primitive() {
+    let cib: Cib = Cib::new();
+    cib.run("configure clone all running");
+    cib.run("resource ban running b");
+    cib.run("resource clear all");
+    assert_eq!(cib.shown("type:location"), "");
+}
+
+#[test]
+fn a_clone_on_several_nodes_is_not_moved_from_an_arbitrary_one() {
+    let cib: Cib = Cib::new();
+    let history: &str = &CIB[CIB.find("<lrm id").unwrap()..CIB.find("</node_state>").unwrap()];
+    std::fs::write(cib.0.path(), CIB.replace("/></status>", &format!(">{history}</node_state></status>")))
+        .unwrap();
+    cib.run("configure clone all running");
+    cib.refuses("resource move all", "", "active in 2 locations");
 }

@@ -66,7 +66,10 @@ fn section<'a>(cib: &'a mut Element, name: &str) -> &'a mut Element {
 
 fn replace_move(constraints: &mut Vec<Element>, id: &str, place: Option<&Move>) {
     let (prefer, ban) = (format!("cli-prefer-{id}"), format!("cli-ban-{id}-on-"));
-    constraints.retain(|constraint| constraint.id() != prefer && !constraint.id().starts_with(&ban));
+    // A constraint that was made for a clone's primitive has the primitive in its id, and the clone in `rsc`.
+    let is_cleared =
+        |own: &Element| place.is_none() && own.id().starts_with("cli-") && own.get("rsc") == Some(id);
+    constraints.retain(|own| own.id() != prefer && !own.id().starts_with(&ban) && !is_cleared(own));
     let (name, score, node) = match place {
         Some(Move::To(node)) => (prefer, "INFINITY", node),
         Some(Move::From(node)) => (ban + node, "-INFINITY", node),

@@ -29,7 +29,7 @@ pub use finding::{Fault, Finding, validate_change};
 pub use iso8601::parse_date_time;
 pub use read::{ACCEPTS_DATA_LOSS, Reading, read, read_without_holds};
 pub use redact::{HIDDEN, redact};
-pub use repair::{duplicate_id, repair};
+pub use repair::{MANDATORY_SECTIONS, duplicate_id, repair};
 pub use status::{StatusError, check_schedulable, read_status, write_status};
 pub use value::{duration, is_yes, score};
 

@@ -50,12 +50,15 @@ pub(crate) fn is_valid_id(id: &str) -> bool {
     id.starts_with(|c: char| c.is_alphabetic() || c == '_') && id.chars().all(is_id_character)
 }
 
+/// The sections that the schema demands in `<configuration>`.
+pub const MANDATORY_SECTIONS: [&str; 4] = ["crm_config", "nodes", "resources", "constraints"];
+
 /// Makes ids valid and unique, and spells values as the schema demands. Returns a sentence for each change.
 pub fn repair(cib: &mut Element) -> Vec<String> {
     let mut changes: Vec<String> = Vec::new();
     let is_old: bool = upgrade::is_needed(cib);
     let configuration: &mut Element = cib.child_mut("configuration");
-    for section in ["crm_config", "nodes", "resources", "constraints"] {
+    for section in MANDATORY_SECTIONS {
         if configuration.child(section).is_none() {
             configuration.children.push(Element::new(section));
             changes.push(format!("the missing section {section} is added"));

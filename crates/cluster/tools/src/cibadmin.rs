@@ -56,7 +56,7 @@ struct CommandLine {
     #[arg(short = 'D', long, group = "command")]
     delete: bool,
     /// Delete every object that --xpath selects; needs --force
-    #[arg(short = 'd', long, group = "command")]
+    #[arg(short = 'd', long, group = "command", requires = "xpath")]
     delete_all: bool,
     /// Apply a patch in format 2, as crm_diff prints it
     #[arg(short = 'P', long, group = "command")]
@@ -150,6 +150,10 @@ impl CommandLine {
             return Err(Failure::unsupported("--md5-sum"));
         } else if (self.erase || self.upgrade || self.delete_all) && !self.force {
             return Err(Failure::dangerous());
+        } else if self.erase && !matches!(self.target(), Target::Whole | Target::Section("configuration")) {
+            return Err(Failure::usage(
+                "--erase erases the whole configuration; use --replace or --delete for a part",
+            ));
         }
         if self.features {
             let build: &str = env!("CARGO_PKG_VERSION");
@@ -203,7 +207,7 @@ impl CommandLine {
     fn edit(&self, cib: &mut Element, input: Option<&Element>) -> Result<(), Failure> {
         let needed = || input.ok_or_else(|| Failure::usage("Please supply XML to process with -X, -x or -p"));
         let had_duplicate: bool = cluster_cib::duplicate_id(cib).is_some();
-        let target: Target<'_> = self.target();
+        let (target, sections): (Target<'_>, Vec<&str>) = (self.target(), mandatory_sections(cib));
         if self.create {
             edit::create(cib, target, needed()?)?;
         } else if self.modify {
@@ -225,6 +229,11 @@ impl CommandLine {
         } else {
             edit::delete(cib, target, needed()?)?;
         }
+        if let Some(lost) = sections.into_iter().find(|section| !mandatory_sections(cib).contains(section)) {
+            let why: String =
+                format!("Update does not conform to the configured schema: the section `{lost}` is required");
+            return Err(Failure::new(exit::CONFIG, why));
+        }
         match cluster_cib::duplicate_id(cib).filter(|_| !had_duplicate) {
             Some(id) => Err(Failure::new(
                 exit::CONFIG,
@@ -233,6 +242,12 @@ impl CommandLine {
             None => Ok(()),
         }
     }
+}
+
+/// Those of the sections that the schema demands which the CIB has.
+fn mandatory_sections(cib: &Element) -> Vec<&'static str> {
+    let has = |name: &&str| cib.child("configuration").is_some_and(|own| own.child(name).is_some());
+    cluster_cib::MANDATORY_SECTIONS.into_iter().filter(has).collect()
 }
 
 /// A CIB without any configuration.

@@ -49,6 +49,8 @@ cibadmin -D -X '<rsc_location rsc="ip" id="ip-on-a"/>'
 cibadmin -D -X '<primitive id="ip"/>' > /dev/null
 cibadmin -D -A '//rsc_location'
 cibadmin -D -A '//nope'
+cibadmin -D -X '<constraints/>' > /dev/null
+cibadmin -R -X '<configuration><constraints/></configuration>' > /dev/null
 cibadmin -d -A '//rsc_location'
 cibadmin -d -f -A '//rsc_location'
 cibadmin -D -X '<lrm_resource id="fs"/>'

@@ -6,11 +6,11 @@ use cluster_cib::{EditError, Element, find_resource};
 use cluster_manager_api::{Adjustment, Move, Request};
 
 use super::arguments::{Access, Attribute, Relocation, Resource, Scope};
-use super::{adjust, delegate, settle};
+use super::{adjust, delegate, settle, spelling};
 use crate::display::{self, Snapshot};
 use crate::{CommandResult, crm_failcount, crm_resource, manager};
 
-pub fn run(command: &Resource) -> CommandResult {
+pub fn run(command: &Resource, is_forced: bool) -> CommandResult {
     let target = |ids: &[String], role: &str| {
         targets(ids)?.into_iter().try_for_each(|id| adjust(Adjustment::TargetRole(id, Some(role.to_owned()))))
     };
@@ -31,7 +31,9 @@ pub fn run(command: &Resource) -> CommandResult {
         Resource::Clear(target) => adjust(Adjustment::Move(target.id.clone(), None)),
         Resource::Cleanup(scope) => clean_up(scope),
         Resource::Failcount(attribute) => fail_count(attribute),
-        Resource::Param(attribute) => access(attribute, None),
+        Resource::Param(attribute) => {
+            check_spelling(attribute, is_forced).and_then(|()| access(attribute, None))
+        }
         Resource::Meta(attribute) => access(attribute, Some("--meta")),
         Resource::Utilization(attribute) => access(attribute, Some("--utilization")),
         Resource::Status { ids } if ids.is_empty() => delegate(crm_resource, ["--list".to_owned()]),
@@ -88,8 +90,9 @@ fn restart(ids: &[String]) -> CommandResult {
     roles
         .iter()
         .try_for_each(|(id, _)| adjust(Adjustment::TargetRole(id.clone(), Some("Stopped".to_owned()))))?;
-    settle()?;
-    roles.into_iter().try_for_each(|(id, role)| adjust(Adjustment::TargetRole(id, role)))
+    let stopped: CommandResult = settle();
+    roles.into_iter().try_for_each(|(id, role)| adjust(Adjustment::TargetRole(id, role)))?;
+    stopped
 }
 
 pub fn set_maintenance(id: &str, is_on: bool) -> CommandResult {
@@ -131,7 +134,13 @@ fn relocate(relocation: &Relocation, is_ban: bool) -> CommandResult {
     let is_banned = |element: &Element| {
         element.id().starts_with(&format!("cli-ban-{id}-on-")) && element.get("role").is_some()
     };
-    if is_ban || !options.is_empty() || snapshot.cib().descendants().into_iter().any(is_banned) {
+    // `crm_resource` knows which of a clone's nodes is meant, if any.
+    let is_ambiguous: bool = node.is_none() && nodes_of(&snapshot, id)?.len() > 1;
+    if is_ban
+        || is_ambiguous
+        || !options.is_empty()
+        || snapshot.cib().descendants().into_iter().any(is_banned)
+    {
         options.extend([if is_ban { "--ban" } else { "--move" }.to_owned(), format!("--resource={id}")]);
         return delegate(crm_resource, options.into_iter().chain(node.map(|node| format!("--node={node}"))));
     }
@@ -165,6 +174,19 @@ fn fail_count(attribute: &Attribute) -> CommandResult {
         crm_failcount,
         [action.to_owned(), format!("--resource={}", attribute.owner), format!("--node={}", attribute.name)],
     )
+}
+
+fn check_spelling(parameter: &Attribute, is_forced: bool) -> CommandResult {
+    let Some(value) = parameter.new_value()? else { return Ok(()) };
+    let before: Element = manager::query()?;
+    let mut after: Element = before.clone();
+    find_resource(&mut after, &parameter.owner)?.set_pair(
+        "instance_attributes",
+        &parameter.name,
+        Some(value),
+    );
+    spelling::check(&before, &after, is_forced)?.iter().for_each(|warning| eprintln!("WARNING: {warning}"));
+    Ok(())
 }
 
 /// `kind` is the option of `crm_resource` that selects another set than the parameters.

@@ -34,7 +34,9 @@ impl Shell {
             Level::Configure { command } => {
                 command.iter().try_for_each(|command| configure::run(self, command))
             }
-            Level::Resource { command } => command.iter().try_for_each(resource::run),
+            Level::Resource { command } => {
+                command.iter().try_for_each(|command| resource::run(command, self.options.force))
+            }
             Level::Node { command } => command.iter().try_for_each(node::run),
             Level::Ra { command } => command.iter().try_for_each(agents::run),
             Level::Maintenance { command } => {

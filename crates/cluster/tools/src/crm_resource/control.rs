@@ -208,13 +208,11 @@ pub fn restart(context: &Context<'_>, output: &mut Output) -> Result<(), Failure
     }
     let ban: Option<(&str, &str)> =
         context.clone_around(id).map(|clone| clone.id.as_str()).zip(context.node());
-    let roles: Vec<(String, Option<String>)> = manager::transact(|cib| match ban {
-        Some((clone, node)) => {
-            moving::add_ban(cib, clone, node);
-            Ok(Vec::new())
-        }
-        None => stop(cib, id),
-    })?;
+    let (roles, earlier_ban): (Vec<(String, Option<String>)>, Option<Element>) =
+        manager::transact(|cib| match ban {
+            Some((clone, node)) => Ok((Vec::new(), moving::add_ban(cib, clone, node))),
+            None => stop(cib, id).map(|roles| (roles, None)),
+        })?;
     let deadline: Instant = deadline(context.line);
     let expect = |should_run: bool, verb: &str| {
         settle(deadline, false)?;
@@ -225,7 +223,7 @@ pub fn restart(context: &Context<'_>, output: &mut Output) -> Result<(), Failure
     };
     let stopped: Result<(), Failure> = expect(false, "stop");
     manager::transact(|cib| {
-        ban.inspect(|(clone, node)| moving::remove(cib, &moving::ban_id(clone, node)));
+        ban.inspect(|(clone, node)| moving::lift_ban(cib, clone, node, earlier_ban.as_ref()));
         for (id, role) in &roles {
             find_resource(cib, id)?.set_pair("meta_attributes", "target-role", role.as_deref());
         }

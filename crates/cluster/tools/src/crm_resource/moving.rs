@@ -13,7 +13,7 @@ fn constraints(cib: &mut Element) -> &mut Vec<Element> {
     &mut cib.child_mut("configuration").child_mut("constraints").children
 }
 
-pub fn ban_id(resource: &str, node: &str) -> String {
+fn ban_id(resource: &str, node: &str) -> String {
     format!("cli-ban-{resource}-on-{node}")
 }
 
@@ -78,11 +78,22 @@ fn put(cib: &mut Element, constraint: &Element) {
     }
 }
 
-pub fn add_ban(cib: &mut Element, resource: &str, node: &str) {
-    put(cib, &Terms { resource, role: "Started", end: None }.ban(node));
+/// Bans a resource from a node. Returns the earlier ban that this one replaces, for [`lift_ban`].
+pub fn add_ban(cib: &mut Element, resource: &str, node: &str) -> Option<Element> {
+    let ban: Element = Terms { resource, role: "Started", end: None }.ban(node);
+    let earlier: Option<Element> = constraints(cib).iter().find(|old| old.id() == ban.id()).cloned();
+    put(cib, &ban);
+    earlier
 }
 
-pub fn remove(cib: &mut Element, id: &str) {
+pub fn lift_ban(cib: &mut Element, resource: &str, node: &str, earlier: Option<&Element>) {
+    match earlier {
+        Some(earlier) => put(cib, earlier),
+        None => remove(cib, &ban_id(resource, node)),
+    }
+}
+
+fn remove(cib: &mut Element, id: &str) {
     constraints(cib).retain(|constraint| constraint.id() != id);
 }
 
@@ -152,8 +163,11 @@ pub fn clear(context: &Context<'_>, output: &mut Output) -> Result<(), Failure> 
             parts.iter().find(|part| part.name == "expression").and_then(|part| part.get("value"));
         let node: &str = constraint.get("node").or(expression).unwrap_or_default();
         let is_preference: bool = constraint.id().starts_with("cli-prefer-");
-        let is_of =
-            |id: &str| constraint.id() == format!("cli-prefer-{id}") || constraint.id() == ban_id(id, node);
+        let is_of = |id: &str| {
+            constraint.id() == format!("cli-prefer-{id}")
+                || constraint.id() == ban_id(id, node)
+                || constraint.get("rsc") == Some(id)
+        };
         let mut ends = parts.iter().filter_map(|part| cluster_cib::parse_date_time(part.get("end")?, &now));
         (is_preference || constraint.id().starts_with("cli-ban-"))
             && resource.is_none_or(is_of)
