@@ -61,6 +61,8 @@ const REGRESSION_SEEDS: &[u64] = &[
     12222046,
     // One of two Primaries detached, missed the other's new UUID, and continued from its stale disk.
     12596079,
+    // Writes that only the failed local disk had were withheld, and completed after a resync from the peer.
+    12730656,
 
     // --- False or missed split brains ---
     // A source crashed before its sync UUID was durable.

@@ -178,6 +178,11 @@ impl AppRequests {
         }
     }
 
+    /// Makes the writes that have missed the peer complete with an error.
+    pub fn fail_local_only_writes(&mut self) {
+        self.writes.values_mut().for_each(|write| write.failed |= write.is_local_only);
+    }
+
     /// Postpones the completion of a finished application write while I/O is suspended or the write lease has
     /// expired.
     pub fn withhold(&mut self, request: IoRequestId) {

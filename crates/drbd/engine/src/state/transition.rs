@@ -127,6 +127,10 @@ impl Resource {
         if ns.disk == D::Diskless && ns.conn >= C::Connected && ns.pdsk == D::UpToDate {
             device.exposed.peer_serves_io();
         }
+        if ns.disk < D::UpToDate && ns.pdsk == D::UpToDate {
+            // Such a write may be withheld until a resync from the peer has undone it.
+            device.requests.fail_local_only_writes();
+        }
         let lacks_data = |s: State| s.role == Role::Primary && s.disk < D::UpToDate && s.pdsk < D::UpToDate;
         if lacks_data(ns) && !lacks_data(os) {
             self.call_handler(Handler::PriOnInconDegr, volume);
