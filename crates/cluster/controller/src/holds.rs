@@ -117,9 +117,14 @@ impl Limit<'_> {
 }
 
 impl Accounted {
-    /// Takes in what the members run now.
+    /// Takes in what the members run now. A resource that migrates live can be active on both ends.
     pub fn observe(&mut self, configuration: &Configuration, members: &BTreeMap<String, Report>) {
-        for limit in limits(configuration) {
+        let migrating: BTreeSet<&str> = configuration
+            .primitives()
+            .filter(|own| own.options.allows_migration)
+            .map(|own| own.id.as_str())
+            .collect();
+        for limit in limits(configuration).filter(|limit| !migrating.contains(limit.id)) {
             if limit.is_reached(members.values(), |instance| instance.at_least() >= limit.level) {
                 self.0.insert((limit.id.to_owned(), limit.level));
             }

@@ -27,7 +27,7 @@ fn a_resource_that_is_active_twice_is_detected() {
 
 #[test]
 fn regression_seeds_of_the_resource_manager_pass() {
-    let seeds: [(u64, &str); 10] = [
+    let seeds: [(u64, &str); 13] = [
         (2389, "a promotion did not wait for a demotion that a blocked dependent prevented"),
         (3082, "unique instances traded places without end"),
         (3488, "a clone stopped under a blocked primitive"),
@@ -38,6 +38,9 @@ fn regression_seeds_of_the_resource_manager_pass() {
         (14696, "promotion scores interrupted a restart again and again"),
         (20343, "an instance started on the node of a blocked one"),
         (28550, "a primitive stopped under a clone that a blocked dependent kept active"),
+        (65476, "a dependent started on a node to which its base's instance could not move"),
+        (75641, "a cleanup hid a migration whose target was then lost"),
+        (78101, "an instance stopped under a dependent clone after a failed probe"),
     ];
     for (seed, defect) in seeds {
         assert_eq!(sim::cluster::resources::run(seed, false).fault, None, "{defect}");

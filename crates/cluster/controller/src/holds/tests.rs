@@ -119,6 +119,14 @@ fn a_resource_that_has_migrated_away_may_be_on_the_lost_node() {
 }
 
 #[test]
+fn a_resource_that_may_migrate_is_never_accounted_for() {
+    let (text, mut accounted) = (format!("{DB} meta allow-migrate=true"), Accounted::default());
+    let report = Report::from([("db".to_owned(), Instance { level: Level::Started, ..Instance::default() })]);
+    accounted.observe(&configuration(&text), &[("a".to_owned(), report)].into());
+    assert_eq!(listed(&holds(&text, AbsenceState::Lost, &accounted, |_| ())), "db");
+}
+
+#[test]
 fn without_fencing_a_returning_node_and_the_lease_are_still_awaited() {
     let text = format!("{MIRROR}\ngroup site fs ip web\n{DB}\nproperty stonith-enabled=false");
     let none = Accounted::default();

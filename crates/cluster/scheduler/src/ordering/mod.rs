@@ -169,8 +169,9 @@ impl<'a> Plan<'a> {
         for index in 0..self.edges.len() {
             let Edge { first, then, link } = self.edges[index];
             let is_demotion: bool = link.has(Link::INVERSE) && self[then].task == DEMOTE;
-            let Some(clone) = self[then].resource.filter(|_| is_demotion && !self[first].is_migratable)
-            else {
+            // A migration's stop follows the promotion on its target, which follows all stops.
+            let migrates: bool = self[first].is_migratable && !self[first].is_pseudo;
+            let Some(clone) = self[then].resource.filter(|_| is_demotion && !migrates) else {
                 continue;
             };
             let failed =

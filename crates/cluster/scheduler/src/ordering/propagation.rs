@@ -6,7 +6,7 @@ use cluster_model::{Role, Score};
 
 use super::{Edge, Link};
 use crate::actions::{Action, ActionId, PROMOTE, Plan, Reason, START, STOP, Task};
-use crate::cluster::{Colocation, NodeId, Resource, ResourceId};
+use crate::cluster::{Cluster, Colocation, NodeId, Resource, ResourceId};
 
 /// The meanings that have an effect of their own, in the order in which they are applied.
 const RULES: [Link; 9] = [
@@ -245,7 +245,21 @@ impl<'a> Propagation<'_, 'a> {
         let is_blocked = |&child: &ResourceId| {
             self.plan.find(child, task, None).is_some_and(|own| !self.plan[own].is_runnable)
         };
-        if root.dependents.is_empty() || !root.children.iter().all(is_blocked) {
+        if root.dependents.is_empty() {
+            return;
+        }
+        let is_blocked_everywhere: bool = root.children.iter().all(is_blocked);
+        // The other instances of a clone cannot stand in for one that fails to arrive on a node.
+        let cluster: &Cluster<'a> = &self.plan.cluster;
+        let is_vacant = |node: &NodeId| {
+            root.children.iter().all(|&child| {
+                let is_arriving: bool = cluster.location(child) == Some(*node) && !is_blocked(&child);
+                !is_arriving && !cluster[child].running_on.contains(node)
+            })
+        };
+        let vacant: Option<NodeId> =
+            self.plan[action].node.filter(|node| root.is_clone() && task == START && is_vacant(node));
+        if !is_blocked_everywhere && vacant.is_none() {
             return;
         }
         for link in root.dependents.clone() {
@@ -256,7 +270,8 @@ impl<'a> Propagation<'_, 'a> {
             }
             let task: Task<'a> = if dependent_role == Some(Role::Promoted) { PROMOTE } else { START };
             for part in self.plan.cluster.family(dependent) {
-                if let Some(own) = self.plan.find(part, task, None).filter(|&own| self.plan[own].is_runnable)
+                let node: Option<NodeId> = vacant.filter(|_| !is_blocked_everywhere);
+                if let Some(own) = self.plan.find(part, task, node).filter(|&own| self.plan[own].is_runnable)
                 {
                     self.plan[own].reason = Some(Reason::ColocatedWith(resource));
                     self.prevent(own, None);

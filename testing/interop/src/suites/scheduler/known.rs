@@ -1,4 +1,4 @@
-//! The seeds below 1000 on which Lockstep and Pacemaker 2.1.5 differ. The other 967 agree.
+//! The seeds below 1000 on which Lockstep and Pacemaker 2.1.5 differ. The other 966 agree.
 //!
 //! Any other difference fails the suite, and so does a seed of this list that agrees.
 
@@ -21,6 +21,7 @@ const DIFFERENCES: &[(&str, &[u64])] = &[
         &[229, 554],
     ),
     ("Pacemaker stops a group although a blocked member of another group depends on it", &[755]),
+    ("Pacemaker promotes a cloned group beside an instance that is promoted in maintenance", &[120]),
     ("Pacemaker ignores a location rule with role=Started", &[104]),
     ("when a clone restarts, Pacemaker does not stop a group that must stop after it", &[177]),
     ("Pacemaker ignores clone-min in an order of sets", &[262]),
