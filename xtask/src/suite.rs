@@ -51,6 +51,9 @@ pub struct InteropOptions {
     /// GlusterFS's source tree, for `gluster-tests`
     #[arg(long, value_name = "DIR")]
     source: Option<PathBuf>,
+    /// For `gluster-client` and `gluster-servers`: test against the GlusterFS packages that are unpacked here
+    #[arg(long, value_name = "DIR")]
+    gluster: Option<PathBuf>,
     /// For the suite `release`: upgrade from this lockstep executable, instead of building each release
     #[arg(long, value_name = "PROGRAM")]
     old: Option<PathBuf>,
@@ -112,7 +115,7 @@ fn releases(workspace: &Workspace, options: &InteropOptions) -> anyhow::Result<b
 /// Builds the `interop` test program, and returns the command that runs the selected scenarios of the suite
 /// `name`.
 fn scenarios(workspace: &Workspace, name: Option<&str>, options: &InteropOptions) -> anyhow::Result<Command> {
-    let InteropOptions { quick, list, only, source, seeds, from, partition, .. } = options;
+    let InteropOptions { quick, list, only, source, gluster, seeds, from, partition, .. } = options;
     // Scenarios use the load generator of the crate `mirror`.
     let programs: PathBuf = workspace.build_programs(&["interop", "lockstep", "mirror"], Profile::Dev)?;
     let mut interop: Command = Command::new(programs.join("interop"));
@@ -126,6 +129,9 @@ fn scenarios(workspace: &Workspace, name: Option<&str>, options: &InteropOptions
     }
     if let Some(pattern) = only {
         interop.args(["--only", pattern]);
+    }
+    if let Some(packages) = gluster {
+        interop.arg("--gluster").arg(packages);
     }
     if let Some(source) = source {
         interop.arg("--source").arg(source);

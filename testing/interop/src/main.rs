@@ -30,6 +30,9 @@ struct Cli {
     /// GlusterFS's source tree, for `gluster-tests`
     #[arg(long, value_name = "DIR")]
     source: Option<PathBuf>,
+    /// Test against the GlusterFS packages that are unpacked here, for `gluster-client` and `gluster-servers`
+    #[arg(long, value_name = "DIR")]
+    gluster: Option<PathBuf>,
     /// The executable of an earlier release, for `release`
     #[arg(long, value_name = "PROGRAM")]
     old: Option<PathBuf>,
@@ -105,9 +108,13 @@ fn main() -> ExitCode {
         eprintln!("interop: unknown suite `{name}`; there are {}", names.join(", "));
         return ExitCode::from(2);
     };
-    let Cli { quick, list, only, source, old, write_fixtures, seeds, from, partition, .. } = cli;
+    let Cli { quick, list, only, source, gluster, old, write_fixtures, seeds, from, partition, .. } = cli;
+    if gluster.is_some() && !["gluster-client", "gluster-servers"].contains(&suite.name) {
+        eprintln!("interop: --gluster is an option of `gluster-client` and `gluster-servers`");
+        return ExitCode::from(2);
+    }
     let seeds: Option<Range<u64>> = seeds.map(|count| from..from.saturating_add(count));
-    let selection = Selection { quick, list, only, source, old, write_fixtures, seeds, partition };
+    let selection = Selection { quick, list, only, source, gluster, old, write_fixtures, seeds, partition };
     match (suite.run)(&selection) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,

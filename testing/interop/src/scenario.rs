@@ -66,6 +66,8 @@ pub struct Selection {
     pub only: Option<String>,
     /// GlusterFS's source tree, for the suite `gluster-tests`.
     pub source: Option<PathBuf>,
+    /// Unpacked packages of another GlusterFS version, which replace the installed one.
+    pub gluster: Option<PathBuf>,
     /// The executable of an earlier release, for the suite `release`.
     pub old: Option<PathBuf>,
     /// The directory to which the suite `release` writes the earlier release's on-disk state, as test
@@ -187,6 +189,7 @@ mod tests {
                 list: false,
                 only: Some(only.to_owned()),
                 source: None,
+                gluster: None,
                 old: None,
                 write_fixtures: None,
                 seeds: None,

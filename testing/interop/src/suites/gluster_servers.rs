@@ -9,6 +9,7 @@ mod options;
 mod pool;
 pub(super) mod posix;
 mod takeover;
+mod version;
 pub(super) mod volume;
 
 use std::fs;
@@ -176,6 +177,9 @@ pub(super) fn run_all(
     let files = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: Some(1024), ..files })?;
     let segment = Segment::enter()?;
+    if let Some(packages) = &selection.gluster {
+        version::replace(&segment, packages)?;
+    }
     scenario::run(scenarios, selection, || {
         Ok(GlusterContext { segment, start_volumes, volumes: None, pools: None })
     })

@@ -135,17 +135,21 @@ impl Connection {
     ) -> oneshot::Receiver<RawReply> {
         let (sender, receiver) = oneshot::channel();
         let xid = state.xid.wrapping_add(1).max(1);
-        let header = |procedure| Call { xid, procedure, caller: Some(caller.clone()) };
+        let header = |procedure, caller| Call { xid, procedure, caller: Some(caller) };
         let mut bytes = Vec::with_capacity(1024);
         let is_bare = matches!(purpose, CompoundPurpose::Renewal)
             && !state.session.as_ref().is_some_and(Session::has_prelude);
         let sent = match (&mut state.session, purpose) {
             (Some(session), purpose) => {
-                header(COMPOUND).write(&mut bytes);
+                header(COMPOUND, caller.clone()).write(&mut bytes);
                 Some(session.send(uptime(), caller, purpose, &mut bytes))
             }
             (None, CompoundPurpose::Request(request)) if !state.has_ended => {
-                header((FOP.0, FOP.1, request.procedure() as u32)).write(&mut bytes);
+                // GlusterFS 11 ignores version 2 credentials, and with them the user and the lock owner. A zero
+                // timestamp selects version 3, and changes no times.
+                let caller: Caller<'_> =
+                    Caller { time: Some(caller.time.unwrap_or_default()), ..caller.clone() };
+                header((FOP.0, FOP.1, request.procedure() as u32), caller).write(&mut bytes);
                 request.write(&mut bytes);
                 None
             }

@@ -1,0 +1,29 @@
+//! Replaces the installed GlusterFS with another version, for one run of a suite.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, ensure};
+
+use crate::subprocess::output;
+use crate::uml::Segment;
+
+/// Lays the programs and libraries that `dpkg -x` has unpacked into `packages` over /usr, read-only. The
+/// [`Segment`] shows that this process has its own mount namespace.
+pub fn replace(_: &Segment, packages: &Path) -> anyhow::Result<()> {
+    let root: PathBuf = packages.canonicalize().with_context(|| packages.display().to_string())?;
+    ensure!(
+        root.join("usr/sbin/glusterfsd").exists(),
+        "{} has no usr/sbin/glusterfsd; unpack GlusterFS's packages there with `dpkg -x`",
+        root.display()
+    );
+    let layers: String = format!("ro,lowerdir={}/usr:/usr", root.display());
+    output(Command::new("mount").args(["-t", "overlay", "-o", &layers, "gluster", "/usr"]))?;
+    let helper: PathBuf = root.join("sbin/mount.glusterfs");
+    if helper.exists() {
+        output(Command::new("mount").arg("--bind").arg(helper).arg("/usr/sbin/mount.glusterfs"))?;
+    }
+    let version: String = output(Command::new("glusterfs").arg("--version"))?;
+    println!("against {}", version.lines().next().unwrap_or_default());
+    Ok(())
+}
