@@ -19,7 +19,7 @@ def backup_servers():
     a = mount('a', 'backup-volfile-servers=gluster-02-servers:gluster-00-servers', 'localhost:/v')
     (a / 'file').write_text('text')
 
-def volfile_await_volfile_changes():
+def volfile_has_changed():
     until(lambda: 'v has changed' in log(Path('/mnt/a')))
 
 def restarts_without_glusterd():
