@@ -108,6 +108,10 @@ fn switch_bricks(pool: &Pool, bricks: &[String], verb: &str, program: &str) -> a
 }
 
 /// A server's `volume info`, sorted because GlusterFS reverses the order of options at each start.
+/// GlusterFS 11 shows `nfs.disable` for a new volume but does not store it, so its own restart drops that line.
 fn volume_info(pool: &Pool, server: usize) -> anyhow::Result<String> {
-    pool.run(server, "gluster volume info webData | sort")
+    let is_stored: bool =
+        pool.run(server, "cat /var/lib/glusterd/vols/webData/info")?.contains("nfs.disable");
+    let filter: &str = if is_stored { "cat" } else { "grep -v ^nfs.disable:" };
+    pool.run(server, &format!("gluster volume info webData | {filter} | sort"))
 }
