@@ -100,30 +100,30 @@ fn drbd_that_was_left_running_has_no_lease() {
     assert_eq!(held(&site, AbsenceState::Unseen), "");
 }
 
+/// What waits for a lost node although a member reports `db` as started, with this history.
+fn held_while_db_is_started(text: &str, history: Option<History>) -> String {
+    let mut accounted = Accounted::default();
+    let report =
+        Report::from([("db".to_owned(), Instance { level: Level::Started, history, ..Instance::default() })]);
+    accounted.observe(&configuration(text), &[("a".to_owned(), report)].into());
+    listed(&holds(text, AbsenceState::Lost, &accounted, |_| ()))
+}
+
 #[test]
 fn a_resource_that_ran_on_a_member_may_be_recovered() {
-    let (text, mut accounted) = (format!("{DB}\n{SAN}"), Accounted::default());
-    let report = Report::from([("db".to_owned(), Instance { level: Level::Started, ..Instance::default() })]);
-    accounted.observe(&configuration(&text), &[("a".to_owned(), report)].into());
-    assert_eq!(listed(&holds(&text, AbsenceState::Lost, &accounted, |_| ())), "san");
+    assert_eq!(held_while_db_is_started(&format!("{DB}\n{SAN}"), None), "san");
 }
 
 #[test]
 fn a_resource_that_has_migrated_away_may_be_on_the_lost_node() {
-    let mut accounted = Accounted::default();
     let departure = OperationRecord { action: "migrate_to".to_owned(), ..OperationRecord::default() };
-    let history = Some(History { operations: vec![departure], ..History::default() });
-    let source = Instance { level: Level::Started, history, ..Instance::default() };
-    accounted.observe(&configuration(DB), &[("a".to_owned(), [("db".to_owned(), source)].into())].into());
-    assert_eq!(listed(&holds(DB, AbsenceState::Lost, &accounted, |_| ())), "db");
+    let history = History { operations: vec![departure], ..History::default() };
+    assert_eq!(held_while_db_is_started(DB, Some(history)), "db");
 }
 
 #[test]
 fn a_resource_that_may_migrate_is_never_accounted_for() {
-    let (text, mut accounted) = (format!("{DB} meta allow-migrate=true"), Accounted::default());
-    let report = Report::from([("db".to_owned(), Instance { level: Level::Started, ..Instance::default() })]);
-    accounted.observe(&configuration(&text), &[("a".to_owned(), report)].into());
-    assert_eq!(listed(&holds(&text, AbsenceState::Lost, &accounted, |_| ())), "db");
+    assert_eq!(held_while_db_is_started(&format!("{DB} meta allow-migrate=true"), None), "db");
 }
 
 #[test]

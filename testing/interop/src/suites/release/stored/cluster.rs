@@ -139,5 +139,6 @@ fn check_unsupported(site: &Site) {
     b.run("crm configure show guarded held | sed 's/ on-fail=restart-container//; s/isolation=true/multiple-active=block/' > /root/repaired");
     b.run("crm -w configure load update /root/repaired; crm configure verify; crm -w node online a");
     await_services(a, "1d 2d 3d");
-    a.wait("test $({ lockstep status || true; } | grep -c -e on-fail -e isolation) = 0");
+    // The exit status also reflects unrelated warnings, so the text decides.
+    a.wait("{ lockstep status > /root/status || test -s /root/status; } && grep -qi cluster /root/status && ! grep -e on-fail -e isolation /root/status");
 }
