@@ -1,7 +1,7 @@
 //! A GlusterFS pool of two servers: access control, bricks that fill up and grow, and the loss of one server.
 
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use testing_lab::{TestLab, can_run};
 
@@ -39,12 +39,17 @@ fn a_pool_of_two() {
         refused.contains("10.1.0.2 is either already part of another cluster or having volumes"),
         "{refused}"
     );
-    // The upstream client reports the failure at mount time or on the first access.
-    lab.inside(
-        "client",
-        "mkdir /v && ! (glusterfs -s 10.1.0.2 --volfile-id v /v && ls /v); umount /v 2>&1 || true",
-    );
-    lab.wait_until(TIMEOUT, "a", "grep 'Authentication failed' /var/log/glusterfs/bricks/bricks-v.log");
+    // The upstream client reports the failure at mount time or on the first access. It unmounts and exits
+    // at the first refusal, possibly before it has contacted the other brick.
+    lab.inside("client", "mkdir /v && ! (glusterfs -s 10.1.0.2 --volfile-id v /v && ls /v && mountpoint /v)");
+    let log = "/var/log/glusterfs/bricks/bricks-v.log";
+    let has_refused = |server| lab.ssh(server, &format!("grep 'Authentication failed' {log}")).status == 0;
+    let end = Instant::now() + TIMEOUT;
+    while !["a", "b"].into_iter().any(has_refused) {
+        assert!(Instant::now() < end, "no brick logged a refusal");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+    lab.wait_until(TIMEOUT, "client", "! grep ' /v ' /proc/mounts || umount /v");
     let allow = "gluster volume set v auth.allow 10.1.0.4 && gluster --mode=script volume stop v && gluster volume start v";
     lab.inside("a", allow);
     lab.inside("client", "glusterfs -s 10.1.0.2 --volfile-id v /v && echo kept > /v/kept");
