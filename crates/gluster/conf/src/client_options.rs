@@ -14,9 +14,11 @@ use crate::options::{self, VolumeOption, translator_option, translator_support};
 const PROTOCOL_CLIENT: &str = "protocol/client";
 const REPLICATE: &str = "cluster/replicate";
 const DISTRIBUTE: &str = "cluster/distribute";
+const DISPERSE: &str = "cluster/disperse";
+const SHARD: &str = "features/shard";
 
 /// The translators that decide where data is stored. An unknown option on one of them is unsafe.
-const STORAGE_TRANSLATORS: [&str; 3] = [PROTOCOL_CLIENT, REPLICATE, DISTRIBUTE];
+const STORAGE_TRANSLATORS: [&str; 5] = [PROTOCOL_CLIENT, REPLICATE, DISTRIBUTE, DISPERSE, SHARD];
 
 /// The translators in a supported volume's client volfile, apart from those that decide where data is stored.
 const OTHER_TRANSLATORS: [&str; 11] = [
@@ -92,8 +94,9 @@ pub fn unsupported_in(node: &Volume) -> Vec<Unsupported> {
             None => format!("option {name} of {}", node.kind),
         };
         if let Some(problem) = validation_error(kind, name, value) {
-            // The default applies instead, and a default quorum setting can allow a split brain.
-            let risk: Risk = if name.starts_with("quorum-") { Unsafe } else { Degraded };
+            // The default applies instead. It can allow a split brain, cut files differently, or drop TLS.
+            let is_unsafe: bool = name.starts_with("quorum-") || name.contains("ssl") || kind == SHARD;
+            let risk: Risk = if is_unsafe { Unsafe } else { Degraded };
             return Some(Unsupported { setting, reason: format!("its value is invalid: {problem}"), risk });
         }
         support(&node.kind, name, value).unwrap_or(unknown).check(setting)
@@ -144,7 +147,8 @@ mod tests {
     #[test]
     fn what_could_change_the_stored_data_is_unsafe() {
         for (kind, name, value, setting) in [
-            ("features/shard", "shard-block-size", "4MB", "features.shard (features/shard)"),
+            ("features/cdc", "mode", "client", "network.compression (features/cdc)"),
+            (SHARD, "shard-block-size", "1KB", "features.shard-block-size=1KB"),
             ("encryption/crypt", "master-key", "secret", "encryption/crypt"),
             (REPLICATE, "thin-arbiter", "c:/ta", "option thin-arbiter of cluster/replicate"),
             (REPLICATE, "arbiter-count", "2", "option arbiter-count of cluster/replicate"),
@@ -153,7 +157,6 @@ mod tests {
             (DISTRIBUTE, "novelty", "secret", "option novelty of cluster/distribute"),
             (DISTRIBUTE, "xattr-name", "trusted.other", "cluster.dht-xattr-name=trusted.other"),
             (PROTOCOL_CLIENT, "transport-type", "rdma", "option transport-type of protocol/client"),
-            (PROTOCOL_CLIENT, "transport.socket.ssl-enabled", "on", "client.ssl=on"),
         ] {
             assert_eq!(found(kind, name, value), [(setting.to_owned(), Unsafe)]);
         }

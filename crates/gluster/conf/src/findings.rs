@@ -16,9 +16,6 @@ use crate::store::FileKind;
 pub enum Component {
     /// The unsupported GlusterFS setting affects only `glusterd`, and no brick or client.
     Management,
-    /// The unsupported GlusterFS setting affects only mounts. Bricks, self-heal daemons and rebalance
-    /// processes do not need the feature that it enables.
-    Mounts,
     /// The unsupported GlusterFS setting affects all clients of the bricks: mounts, self-heal daemons and
     /// rebalance processes.
     Clients,
@@ -42,8 +39,7 @@ impl Finding {
         let setting: Unsupported = file.support(key, value)?.check(format_args!("{key}={value}"))?;
         let component: Component = match (file, key) {
             (FileKind::Daemon | FileKind::Options, _) => Component::Management,
-            (_, "features.shard") => Component::Mounts,
-            (_, "client.ssl" | "cluster.dht-xattr-name" | "thin_arbiter_count") => Component::Clients,
+            (_, "cluster.dht-xattr-name" | "thin_arbiter_count") => Component::Clients,
             _ => Component::Bricks,
         };
         Some(Self { setting, component })

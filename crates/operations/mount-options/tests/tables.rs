@@ -79,7 +79,7 @@ fn unsupported_options_are_refused_by_name() {
         "aux-gfid-mount",
         "transport=rdma",
         "fuse-mountopts=max_read=4096",
-        "xlator-option=*-client-*.transport.socket.ssl-enabled=on",
+        "xlator-option=*replicate*.consistent-io=on",
         "xlator-option=*dht.xattr-name=trusted.other",
         "xlator-option=*replicate*.no-such-option=1",
     ] {

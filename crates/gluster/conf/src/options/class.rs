@@ -18,6 +18,8 @@ pub const STATISTICS: Support =
     NoEffect("statistics come from `gluster volume profile` and `lockstep metrics`");
 pub const THREADS: Support = NoEffect("Lockstep sizes its own thread pools");
 pub const OBSOLETE: Support = NoEffect("GlusterFS 10 on Linux ignores it too");
+pub const DISPERSAL: Support =
+    NoEffect("it tunes how GlusterFS's client batches locks, versions and heals of fragments");
 
 // Lockstep behaves the same with either value.
 pub const ALWAYS_DURABLE: Support =
@@ -35,7 +37,6 @@ pub const FOR_CHANGELOG: Support = NoEffect("it applies only with changelog.chan
 pub const FOR_CLOUDSYNC: Support = NoEffect("it applies only with features.cloudsync");
 pub const FOR_COMPRESSION: Support = NoEffect("it applies only with network.compression");
 pub const FOR_DEBUGGING: Support = NoEffect("it applies only with a debugging translator");
-pub const FOR_DISPERSE: Support = NoEffect("it applies only to dispersed volumes");
 pub const FOR_HALO: Support = NoEffect("it applies only with cluster.halo-enabled");
 pub const FOR_LEASES: Support = NoEffect("it applies only with features.leases");
 pub const FOR_MULTIPLEXING: Support = NoEffect("it applies only with cluster.brick-multiplex");
@@ -45,7 +46,6 @@ pub const FOR_PROXY: Support = NoEffect("it applies only with config.gfproxyd");
 pub const FOR_QUOTA: Support = NoEffect("it applies only with quota");
 pub const FOR_RETENTION: Support = NoEffect("it applies only with features.worm-file-level");
 pub const FOR_REVOCATION: Support = NoEffect("it applies only with lock revocation");
-pub const FOR_SHARDING: Support = NoEffect("it applies only with features.shard");
 pub const FOR_SNAPSHOTS: Support = NoEffect("it applies only to snapshots");
 pub const FOR_THIN_ARBITER: Support = NoEffect("it applies only with a thin arbiter");
 pub const FOR_TRASH: Support = NoEffect("it applies only with features.trash");
@@ -55,7 +55,6 @@ pub const BITROT: Support =
     Unsupported(Unsafe, "Lockstep does not detect bit rot, and would leave file signatures out of date");
 pub const CLOUDSYNC: Support = Unsupported(Unsafe, "Lockstep cannot fetch archived files");
 pub const COMPRESSION: Support = Unsupported(Unsafe, "Lockstep does not compress or decompress traffic");
-pub const DISPERSE: Support = Unsupported(Unsafe, "Lockstep has no dispersed volumes");
 pub const GEO_REPLICATION: Support =
     Unsupported(Unsafe, "Lockstep has no geo-replication, and the secondary would miss changes");
 pub const LAYOUT_NAME: Support = Unsupported(Unsafe, "Lockstep keeps layouts only in trusted.glusterfs.dht");
@@ -63,9 +62,7 @@ pub const MANDATORY_LOCKS: Support = Unsupported(Unsafe, "Lockstep's file locks 
 pub const QUOTA: Support = Unsupported(Unsafe, "Lockstep neither counts nor enforces quota");
 pub const RETENTION: Support =
     Unsupported(Unsafe, "Lockstep makes only whole volumes write-once, with features.worm");
-pub const SHARDING: Support = Unsupported(Unsafe, "Lockstep's mount cannot read or write sharded files");
 pub const THIN_ARBITER: Support = Unsupported(Unsafe, "Lockstep has no thin arbiter");
-pub const TLS: Support = Unsupported(Unsafe, "Lockstep has no TLS");
 
 // A feature is missing, but data is safe.
 pub const BARRIER: Support = Unsupported(Degraded, "bricks cannot hold back replies for a snapshot");
@@ -92,6 +89,5 @@ pub const STATEDUMP_PATH: Support =
     Unsupported(Degraded, "bricks write statedumps only to the run directory");
 pub const STATIC_AUTH: Support =
     Unsupported(Degraded, "bricks always disconnect a client that is no longer allowed");
-pub const TLS_PARAMETER: Support = Unsupported(Degraded, "Lockstep has no TLS");
 pub const TRANSPORT: Support = Unsupported(Degraded, "Lockstep serves only TCP");
 pub const TRASH: Support = Unsupported(Degraded, "bricks do not keep deleted files");

@@ -15,7 +15,7 @@ const UNKNOWN_OPTION: Support = Support::Unsupported(Degraded, "Lockstep does no
 
 /// Every translator that `glusterd` 10.3 or 11.1 puts into the volfile of a brick or a client.
 const TRANSLATORS: &[(&str, Support)] = &[
-    ("cluster/disperse", class::DISPERSE),
+    ("cluster/disperse", Implemented),
     ("cluster/distribute", Implemented),
     ("cluster/nufa", class::PLACEMENT),
     ("cluster/replicate", Implemented),
@@ -41,7 +41,7 @@ const TRANSLATORS: &[(&str, Support)] = &[
     ("features/read-only", Implemented),
     ("features/sdfs", class::SERIALIZER),
     ("features/selinux", Implemented),
-    ("features/shard", class::SHARDING),
+    ("features/shard", Implemented),
     ("features/simple-quota", IDLE),
     ("features/snapview-client", class::SNAPSHOTS),
     ("features/snapview-server", class::SNAPSHOTS),
@@ -74,6 +74,8 @@ const FIXED_VALUE: Support = NoEffect("glusterd always writes the value that Loc
 /// Translator options that no volume option sets under that name: translator, name and support class. `*`
 /// matches any text, and the first match wins. An unsupported option is accepted while it is off.
 const GENERATED: &[(&str, &str, Support)] = &[
+    ("cluster/disperse", "iam-self-heal-daemon", FIXED_VALUE),
+    ("cluster/disperse", "redundancy", Implemented),
     ("cluster/distribute", "assert-no-child-down", ASSERTION),
     ("cluster/distribute", "commit-hash", DAEMON_ARGUMENT),
     ("cluster/distribute", "decommissioned-bricks", Implemented),
@@ -116,7 +118,7 @@ const GENERATED: &[(&str, &str, Support)] = &[
     ("features/index", "index-base", FIXED_VALUE),
     ("features/index", "xattrop-dirty-watchlist", FIXED_VALUE),
     ("features/index", "xattrop-pending-watchlist", FIXED_VALUE),
-    ("features/index", "xattrop64-watchlist", class::DISPERSE),
+    ("features/index", "xattrop64-watchlist", Implemented),
     ("features/marker", "quota-version", class::FOR_QUOTA),
     ("features/marker", "timestamp-file", class::FOR_CHANGELOG),
     ("features/marker", "volume-uuid", class::FOR_CHANGELOG),
@@ -127,7 +129,7 @@ const GENERATED: &[(&str, &str, Support)] = &[
     ("performance/*", "*", class::CACHES),
     ("protocol/*", "transport-type", Implemented),
     ("protocol/*", "transport.address-family", Implemented),
-    ("protocol/*", "transport.socket.ssl-*", class::TLS_PARAMETER),
+    ("protocol/*", "transport.socket.ssl-*", Implemented),
     ("protocol/client", "non-blocking-io", class::CONNECTIONS),
     ("protocol/client", "remote-port", Implemented),
     ("protocol/client", "rpc-timeout", class::CONNECTIONS),
@@ -148,7 +150,7 @@ const GENERATED: &[(&str, &str, Support)] = &[
     ("protocol/server", "auth-path", FIXED_VALUE),
     ("protocol/server", "auth.addr.*.allow", Implemented),
     ("protocol/server", "auth.addr.*.reject", Implemented),
-    ("protocol/server", "auth.login.*.ssl-allow", class::TLS_PARAMETER),
+    ("protocol/server", "auth.login.*.ssl-allow", Implemented),
     ("protocol/server", "auth.login.*.allow", Implemented),
     ("protocol/server", "auth.login.*.password", Implemented),
     (
@@ -176,7 +178,7 @@ pub(crate) fn matches_pattern(pattern: &str, text: &str) -> bool {
     }
 }
 
-/// How far Lockstep supports a translator such as `features/shard`, or `None` if the translator is unknown.
+/// How far Lockstep supports a translator such as `features/cdc`, or `None` if the translator is unknown.
 pub fn translator_support(kind: &str) -> Option<Support> {
     TRANSLATORS.iter().find(|(known, _)| *known == kind).map(|(_, support)| *support)
 }
@@ -201,7 +203,7 @@ pub(crate) fn generated_option(kind: &str, name: &str, value: &str) -> Option<Su
     let (.., support) = GENERATED
         .iter()
         .find(|(kinds, names, _)| matches_pattern(kinds, base(kind)) && matches_pattern(names, name))?;
-    let is_off: bool = boolean(value) == Some(false) || name.ends_with(".ssl-allow") && value == "*";
+    let is_off: bool = boolean(value) == Some(false);
     Some(if matches!(support, Support::Unsupported(..)) && is_off { NEUTRAL } else { *support })
 }
 

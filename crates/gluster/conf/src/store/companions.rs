@@ -26,7 +26,7 @@ const fn present(pattern: &'static str, support: Support) -> Companion {
 
 /// All known kinds of auxiliary files in glusterd's working directory, such as hook scripts.
 pub const COMPANIONS: &[Companion] = &[
-    present("secure-access", class::TLS),
+    present("secure-access", Implemented),
     present("snaps/*/info", class::SNAPSHOTS),
     // Only degraded here: the session's keys in the volume's `info` are what blocks the volume.
     present("geo-replication/*/gsyncd.conf", Unsupported(Degraded, "Lockstep has no geo-replication")),

@@ -49,8 +49,8 @@ const INFO: &[KeyRow] = &[
     ("password", Implemented, &[]),
     ("brick-*", Implemented, &[]),
     ("stripe_count", Unsupported(Unsafe, "Lockstep has no striped volumes"), &["0", "1"]),
-    ("disperse_count", class::DISPERSE, &["0"]),
-    ("redundancy_count", class::FOR_DISPERSE, &[]),
+    ("disperse_count", Unsupported(Unsafe, "Lockstep has no dispersed volumes"), &["0"]),
+    ("redundancy_count", NoEffect("it applies only to dispersed volumes"), &[]),
     ("thin_arbiter_count", class::THIN_ARBITER, &["0"]),
     // An earlier release dropped `thin_arbiter_count` at `adopt`. Such a volume already runs as a plain
     // replica.
@@ -133,8 +133,8 @@ const DAEMON: &[KeyRow] = &[
     ("max-port", Implemented, &[]),
     ("transport.socket.listen-port", Implemented, &[]),
     ("transport.socket.bind-address", Implemented, &[]),
-    ("transport.socket.ssl-enabled", class::TLS, &["off"]),
-    ("transport.socket.ssl-*", class::TLS_PARAMETER, &[]),
+    ("transport.socket.ssl-enabled", Implemented, &[]),
+    ("transport.socket.ssl-*", Implemented, &[]),
     ("transport.address-family", NoEffect("glusterd listens on IPv4 and IPv6"), &[]),
     ("transport.rdma.*", NO_RDMA, &[]),
     ("transport-type", NO_RDMA, &[]),

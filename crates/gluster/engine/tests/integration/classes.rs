@@ -105,7 +105,7 @@ fn what_holds_a_brick_also_shows_in_its_volfile() {
     for option in options::all().filter(is_unsafe) {
         let value = if option.neutral_value() == Some("true") { "false" } else { "on" };
         let volume = with(&format!("{}={value}", option.key));
-        assert!(volume.is_held(Component::Mounts), "{}", option.key);
+        assert!(volume.is_held(Component::Clients), "{}", option.key);
         let text = brick_volfile(&volume, true) + "\n" + &volgen::client(&volume, Trust::Untrusted);
         let nodes = volfile::parse(&text).expect("volfiles");
         assert!(
@@ -119,9 +119,7 @@ fn what_holds_a_brick_also_shows_in_its_volfile() {
 #[test]
 fn setting_something_unsupported_is_refused_by_name() {
     for (key, value) in [
-        ("server.ssl", "on"),
-        ("auth.ssl-allow", "web"),
-        ("features.shard", "enable"),
+        ("network.compression", "enable"),
         ("features.quota", "on"),
         ("features.worm-file-level", "1"),
         ("locks.mandatory-locking", "forced"),
@@ -133,7 +131,7 @@ fn setting_something_unsupported_is_refused_by_name() {
         let refusal = check_set(&[("cluster.eager-lock", "on"), (key, value)]).expect_err(key);
         assert!(refusal.starts_with(&format!("{key}={value} is unsupported: ")), "{refusal}");
     }
-    assert!(check_set(&[("shard", "on")]).is_err(), "without its domain");
+    assert!(check_set(&[("compression", "on")]).is_err(), "without its domain");
 }
 
 #[test]
@@ -141,7 +139,7 @@ fn tuning_and_switching_off_are_accepted() {
     let accepted = [
         ("performance.parallel-readdir", "on"),
         ("cluster.rmdir-optimize", "off"),
-        ("server.ssl", "No"),
+        ("network.compression", "No"),
         ("nfs.disable", "true"),
         ("cluster.nufa", "off"),
         ("config.transport", "tcp"),
@@ -152,24 +150,22 @@ fn tuning_and_switching_off_are_accepted() {
 
 #[test]
 fn a_hold_reaches_only_what_would_ignore_the_setting() {
-    let held = |volume: Volume| {
-        [Component::Mounts, Component::Clients, Component::Bricks].map(|part| volume.is_held(part))
-    };
-    assert_eq!(held(with("nfs.disable=off\nfeatures.trash=on")), [false; 3]);
-    assert_eq!(held(with("features.shard=on")), [true, false, false]);
-    assert_eq!(held(with("thin_arbiter_count=1")), [true, true, false]);
-    assert_eq!(held(with("secondary1=id:ssh://far::copy")), [true; 3]);
-    assert_eq!(held(volume("disperse_count=0", "disperse_count=4")), [true; 3]);
+    let held = |volume: Volume| [Component::Clients, Component::Bricks].map(|part| volume.is_held(part));
+    assert_eq!(held(with("nfs.disable=off\nfeatures.trash=on")), [false; 2]);
+    assert_eq!(held(with("features.shard=on\nserver.ssl=on\nclient.ssl=on")), [false; 2]);
+    assert_eq!(held(with("thin_arbiter_count=1")), [true, false]);
+    assert_eq!(held(with("secondary1=id:ssh://far::copy")), [true; 2]);
+    assert_eq!(held(volume("disperse_count=0", "disperse_count=4")), [true; 2]);
 }
 
 #[test]
 fn an_older_log_with_an_unsupported_option_replays_and_can_be_repaired() {
     let mut pool = Pool { volumes: vec![with("future.option=1")], ..Pool::default() };
-    let options = vec![("server.ssl".to_owned(), "on".to_owned())];
+    let options = vec![("network.compression".to_owned(), "on".to_owned())];
     pool.apply(&Change::Set { volume: "webData".into(), options })
         .expect("as the earlier release applied it");
     assert!(pool.volumes[0].is_held(Component::Bricks) && pool.volumes[0].unknown_keys().len() == 1);
-    for key in ["server.ssl", "future.option"] {
+    for key in ["network.compression", "future.option"] {
         pool.apply(&Change::Reset { volume: "webData".into(), key: Some(key.into()) }).expect(key);
     }
     assert_eq!((pool.volumes[0].findings(), pool.volumes[0].unknown_keys()), (vec![], vec![]));

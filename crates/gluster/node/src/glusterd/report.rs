@@ -111,9 +111,6 @@ fn raise_unsupported_settings(
     for Finding { setting, component } in findings {
         let held: &str = match component {
             Component::Management => "volfiles are not sent to other hosts",
-            Component::Mounts => {
-                "GlusterFS's client can mount the volume. Keep the setting if files already depend on it"
-            }
             Component::Clients => "Lockstep does not mount, heal or rebalance the volume",
             Component::Bricks => "Lockstep starts no process for the volume",
         };

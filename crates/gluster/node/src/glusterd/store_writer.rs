@@ -50,7 +50,7 @@ impl Glusterd {
             info.get("version") == Some(&volume.version.to_string())
                 && info.get("volume-id") == Some(&volume.id.to_string())
         };
-        if !volume.is_held(Component::Mounts) || !is_stored() {
+        if !volume.is_held(Component::Clients) || !is_stored() {
             self.write_files(volume)?;
         }
         self.reconcile_rebalance(&volume.name)

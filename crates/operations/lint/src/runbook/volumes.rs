@@ -8,9 +8,6 @@ use crate::input::Location;
 use crate::model::Value;
 use crate::model::gluster::{Brick, Volume};
 
-/// GlusterFS's option groups that switch sharding on.
-const SHARDED_GROUPS: [&str; 3] = ["virt", "distributed-virt", "gluster-block"];
-
 pub fn created(commands: &[Command], report: &mut Report) -> Vec<Volume> {
     let mut volumes = BTreeMap::new();
     for command in commands {
@@ -19,11 +16,7 @@ pub fn created(commands: &[Command], report: &mut Report) -> Vec<Volume> {
         };
         match (verb, rest) {
             ("create", _) => volumes.extend(create(name, rest, &command.at).map(|volume| (name, volume))),
-            ("set", words) => {
-                let pairs: &[&str] = match words {
-                    ["group", group] if SHARDED_GROUPS.contains(group) => &["features.shard", "on"],
-                    words => words,
-                };
+            ("set", pairs) => {
                 let Some(volume) = volumes.get_mut(name) else { continue };
                 for [key, value] in pairs.as_chunks::<2>().0 {
                     let key = gluster_conf::options::key(key).unwrap_or(key);

@@ -17,8 +17,7 @@ fn unsupported(root: &Scratch) -> Vec<String> {
 #[test]
 fn each_unsupported_setting_is_noted_once() {
     let mut root = Scratch::empty();
-    let info =
-        "type=0\r\nfeatures.shard=on\r\nserver.ssl=off\r\nperformance.parallel-readdir=on\r\nnfs.disable=off";
+    let info = "type=0\r\nnetwork.compression=on\r\nfeatures.trash=off\r\nperformance.parallel-readdir=on\r\nnfs.disable=off";
     for (path, text) in [
         ("var/lib/glusterd/vols/a/info", info),
         ("var/lib/glusterd/vols/b/info", "type=2\nthin_arbiter_count=1\n"),
@@ -37,8 +36,7 @@ fn each_unsupported_setting_is_noted_once() {
         "cluster.brick-multiplex=on",
         "hooks/1/start/post/S40backup.sh",
         "mountbroker-root=/m",
-        "secure-access",
-        "volume a: features.shard=on",
+        "volume a: network.compression=on",
         "volume a: nfs.disable=off",
         "volume b: thin_arbiter_count=1",
     ];
@@ -51,5 +49,5 @@ fn commands_of_a_runbook_are_followed() {
     let commands =
         "gluster volume create v a:/b\ngluster volume set v group virt\ngluster volume quota v enable\n";
     root.write("setup.sh", format!("#!/bin/sh\n{commands}"));
-    assert_eq!(unsupported(&root), ["volume v: features.quota=enable", "volume v: features.shard=on"]);
+    assert_eq!(unsupported(&root), ["volume v: features.quota=enable"]);
 }
