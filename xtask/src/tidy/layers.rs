@@ -31,7 +31,15 @@ const LAYERS: &[(Layer, &[&str])] = &[
     (Layer::Base, &["support", "units", "xml-escape"]),
     (
         Layer::Format,
-        &["cluster-format", "cluster-model", "drbd-format", "gfs2-format", "gluster-conf", "gluster-format"],
+        &[
+            "cluster-format",
+            "cluster-model",
+            "drbd-format",
+            "gfs2-format",
+            "gluster-conf",
+            "gluster-erasure",
+            "gluster-format",
+        ],
     ),
     (Layer::Api, &["cluster-api", "cluster-manager-api", "drbd-api", "gluster-api"]),
     (
