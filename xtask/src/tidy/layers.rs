@@ -68,6 +68,7 @@ const LAYERS: &[(Layer, &[&str])] = &[
             "nbd",
             "observe",
             "os",
+            "tls",
         ],
     ),
     (
@@ -110,6 +111,7 @@ const LAYERS: &[(Layer, &[&str])] = &[
         Layer::Test,
         &[
             "bench",
+            "certificates",
             "fuzz",
             "history",
             "interop",
@@ -131,6 +133,8 @@ const WITHIN_LAYER: &[(&str, &str)] = &[
     ("cluster-controller", "cluster-scheduler"),
     ("fuse", "block"),
     ("gluster-conf", "gluster-format"),
+    ("gluster-rpc", "observe"),
+    ("gluster-rpc", "tls"),
     ("gluster-tools", "lint"),
     ("installation", "lint"),
     ("metrics", "status"),

@@ -21,6 +21,7 @@ use gluster_format::fop::Request;
 use gluster_format::lease::Survey;
 use gluster_format::rpc::Caller;
 use gluster_format::volfile::Volume;
+use gluster_rpc::TlsConfig;
 
 use crate::reactor::Reactor;
 use crate::sync::locked;
@@ -68,6 +69,8 @@ pub struct BrickConnections {
 struct BrickLink {
     /// The brick's `protocol/client` translator.
     translator: Volume,
+    /// The TLS options of the latest volfile, for the next connection. `None` means clear text.
+    tls: Mutex<Option<Arc<TlsConfig>>>,
     liveness: Liveness,
     was_tried: AtomicBool,
     /// The brick is on this machine.
@@ -82,6 +85,12 @@ struct BrickLink {
 }
 
 impl BrickLink {
+    /// Applies the options that can change while the brick stays in the volume.
+    fn configure(&self, translator: &Volume) -> io::Result<()> {
+        *locked(&self.tls) = TlsConfig::if_enabled(&translator.options).map(Arc::new);
+        self.liveness.configure(translator)
+    }
+
     fn connection(&self) -> Option<u32> {
         let changes = self.changes.load(Acquire);
         (changes % 2 == 1).then_some(changes)
@@ -187,10 +196,11 @@ impl BrickConnections {
             let number = all.iter().position(is_known);
             numbers.push(number.unwrap_or(all.len()));
             if let Some(number) = number {
-                all[number].liveness.configure(brick)?;
+                all[number].configure(brick)?;
             } else {
                 let link = Arc::new(BrickLink {
                     translator: brick.clone(),
+                    tls: Mutex::default(),
                     liveness: Liveness::default(),
                     was_tried: AtomicBool::new(false),
                     is_local: AtomicBool::new(false),
@@ -199,7 +209,7 @@ impl BrickConnections {
                     current: Mutex::default(),
                     changes: AtomicU32::new(0),
                 });
-                link.liveness.configure(brick)?;
+                link.configure(brick)?;
                 self.links.write().unwrap_or_else(PoisonError::into_inner).push(Arc::clone(&link));
                 let links = Arc::clone(self);
                 let thread = std::thread::Builder::new().name(format!("brick/{}", all.len()));

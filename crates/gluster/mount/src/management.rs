@@ -1,8 +1,8 @@
 //! Fetches volfiles from `glusterd`, and watches them for changes.
 
+use std::collections::HashMap;
 use std::error::Error;
 use std::io;
-use std::net::TcpStream;
 use std::time::Duration;
 
 use gluster_format::dict::{Dict, Value};
@@ -12,7 +12,7 @@ use gluster_format::xdr::{Reader, Xdr};
 use gluster_rpc::client::{call, protocol_error, receive};
 use mount_options::glusterfs::Family;
 
-use crate::tcp::{IO_TIMEOUT, connect};
+use crate::tcp::{IO_TIMEOUT, MANAGEMENT_TLS_ADVICE, connect_glusterd, with_tls_advice};
 
 /// `glusterd`'s TCP port.
 pub const PORT: u16 = 24007;
@@ -29,7 +29,7 @@ const RETRY: Duration = Duration::from_secs(1);
 /// A connection to `glusterd`, on which it serves volfiles and announces their changes.
 pub struct Server {
     host: String,
-    stream: TcpStream,
+    stream: tls::Stream,
 }
 
 impl Server {
@@ -38,7 +38,7 @@ impl Server {
     /// # Errors
     /// If the host cannot be resolved or reached.
     pub fn connect(host: &str, port: u16, family: Option<Family>) -> io::Result<Self> {
-        Ok(Self { host: host.to_owned(), stream: connect(host, port, family)? })
+        Ok(Self { host: host.to_owned(), stream: connect_glusterd(host, port, family)? })
     }
 
     /// Fetches the volfile with the key `volume`.
@@ -46,7 +46,9 @@ impl Server {
     /// # Errors
     /// If `glusterd` does not reply, or refuses.
     pub fn volfile(&mut self, volume: &str) -> io::Result<String> {
-        fetch_volfile(&mut self.stream, &self.host, volume)
+        with_tls_advice(&mut self.stream, MANAGEMENT_TLS_ADVICE, |stream| {
+            fetch_volfile(stream, &self.host, volume)
+        })
     }
 
     /// Blocks until `glusterd` sends a notification or [`REFETCH_INTERVAL`] passes. The volfile should then
@@ -55,9 +57,9 @@ impl Server {
     /// # Errors
     /// If the connection closes.
     pub fn wait(&mut self) -> io::Result<()> {
-        self.stream.set_read_timeout(Some(REFETCH_INTERVAL))?;
+        self.stream.socket().set_read_timeout(Some(REFETCH_INTERVAL))?;
         let notification = receive(&mut self.stream);
-        self.stream.set_read_timeout(Some(IO_TIMEOUT))?;
+        self.stream.socket().set_read_timeout(Some(IO_TIMEOUT))?;
         match notification {
             Err(why) if matches!(why.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut) => Ok(()),
             Err(why) => Err(why),
@@ -119,9 +121,17 @@ pub fn watch<E: Error>(
             server.wait()?;
         }
     };
+    let mut reported: HashMap<&str, String> = HashMap::new();
     for server in servers.iter().cycle() {
-        if let Err(why) = watch_server(server) {
-            tracing::debug!("{server}: {why}");
+        match watch_server(server) {
+            // Unlike a server that is down, a refusal does not end without the administrator.
+            Err(why) if why.kind() == io::ErrorKind::PermissionDenied => {
+                if reported.insert(server, why.to_string()) != Some(why.to_string()) {
+                    tracing::warn!("cannot follow the volfile on {server}: {why}");
+                }
+            }
+            Err(why) => tracing::debug!("{server}: {why}"),
+            Ok(()) => {}
         }
         std::thread::sleep(RETRY);
     }

@@ -44,6 +44,8 @@ pub struct MountRequest {
     pub port: u16,
     /// The address family to try first.
     pub family: Option<Family>,
+    /// `secure-mgmt`: whether to use TLS with `glusterd`, if the file `secure-access` should not decide.
+    pub secure_management: Option<bool>,
     pub volume: String,
     /// The directory of the volume to mount as the root; empty for the whole volume.
     pub subdirectory: String,
@@ -85,6 +87,7 @@ impl MountRequest {
             servers: servers.into_iter().map(str::to_owned).collect(),
             port: PORT,
             family: None,
+            secure_management: None,
             volume: volume.to_owned(),
             subdirectory: String::new(),
             directory: PathBuf::from(directory),
@@ -157,6 +160,7 @@ impl MountRequest {
             Setting::NegativeTimeout(time) => self.options.negative_timeout = time,
             Setting::OomScore(score) => self.oom_score = Some(score),
             Setting::Port(port) => self.port = port,
+            Setting::SecureManagement(is_on) => self.secure_management = Some(is_on),
             Setting::SeLinux(is_on) => self.options.has_labels = is_on,
             Setting::ServerFamily(family) => self.family = Some(family),
             Setting::Subdirectory(path) => self.subdirectory = path,

@@ -12,7 +12,7 @@ use supervisor::Table;
 use xxhash_rust::xxh64::xxh64;
 
 use crate::management::PORT;
-use crate::tcp::connect;
+use crate::tcp::{MANAGEMENT_TLS_ADVICE, connect_glusterd, with_tls_advice};
 
 /// The last known brick ports, which survive a restart of the daemon. A record is a hash of the brick's name,
 /// and its port.
@@ -40,11 +40,12 @@ pub fn brick_port(host: &str, path: &str, family: Option<Family>) -> io::Result<
 }
 
 fn ask_port_map(host: &str, path: &str, family: Option<Family>) -> io::Result<u16> {
-    let mut stream = connect(host, PORT, family)?;
+    let mut stream = connect_glusterd(host, PORT, family)?;
     let mut arguments = Vec::new();
     PortByBrick { brick: path.as_bytes().into() }.write(&mut arguments);
     let procedure = (PORTMAP.0, PORTMAP.1, Portmap::PortByBrick as u32);
-    let answer = call(&mut stream, 1, procedure, &arguments)?;
+    let answer =
+        with_tls_advice(&mut stream, MANAGEMENT_TLS_ADVICE, |stream| call(stream, 1, procedure, &arguments))?;
     let reply = PortByBrickReply::read(&mut Reader::new(&answer)).map_err(protocol_error)?;
     let port = u16::try_from(reply.port).ok().filter(|port| reply.result >= 0 && *port != 0);
     port.ok_or_else(|| {

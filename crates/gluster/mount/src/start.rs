@@ -54,6 +54,9 @@ fn run(words: &[String]) -> Result<ExitCode, Failure> {
             capabilities::restrict(capabilities::Daemon::GlusterMount);
             let request = read(rest, Path::new(base))?;
             start_log(&request);
+            if let Some(is_on) = request.secure_management {
+                let _ = crate::tcp::SECURE_MANAGEMENT.set(is_on);
+            }
             if let Err(why) = worker::serve(&request) {
                 tracing::error!("{why}");
                 notify_helper(&why.to_string());

@@ -29,8 +29,9 @@ use gluster_format::rpc::{AcceptError, Call, Caller};
 use gluster_format::xdr::{Reader, Xdr};
 use jiff::Timestamp;
 
-use gluster_rpc::{Connection, Outcome, ProgramTable, Server, Service};
+use gluster_rpc::{Connection, Outcome, ProgramTable, Server, Service, TlsConfig};
 
+use access::Origin;
 pub use access::{Access, Squash};
 pub use volfile::Export;
 
@@ -136,7 +137,7 @@ impl BrickService {
                 );
                 connection.close();
             }
-            if !binding.is_trusted && !terms.access.admits_from(connection.peer, &binding.directory) {
+            if !terms.access.admits_from(&Origin::of(&connection), binding.is_trusted, &binding.directory) {
                 tracing::info!(
                     "disconnecting client {} at {:?}: the access rules no longer admit it",
                     connection.id,
@@ -268,6 +269,11 @@ impl Service for BrickService {
     /// The largest RPC record accepted from a client that has not authenticated. It is enough for SETVOLUME,
     /// whose dictionary has about twenty pairs.
     const UNIDENTIFIED_RECORD_BYTES_MAX: usize = 16 << 10;
+
+    /// The bricks share one port, and start with equal TLS options.
+    fn tls(&self) -> Option<Arc<TlsConfig>> {
+        self.bricks.iter().find_map(|slot| slot.export.access_policy().tls.clone())
+    }
 
     fn connected(&self, connection: &Connection<Session>) -> Session {
         Session {

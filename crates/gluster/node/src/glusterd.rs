@@ -18,6 +18,7 @@ mod disks;
 mod healing;
 mod holding;
 mod local_user;
+mod management_tls;
 mod membership;
 mod new_bricks;
 mod option_changes;
@@ -61,6 +62,7 @@ use anyhow::{Context, bail};
 use clap::{CommandFactory, Parser};
 use tracing::level_filters::LevelFilter;
 
+use management_tls::ManagementTls;
 use settings::Settings;
 
 /// How long `glusterd`, when it daemonizes, waits for its background process to open the control socket.
@@ -88,6 +90,10 @@ struct Arguments {
     /// Override an option of the configuration file: management.KEY=VALUE
     #[arg(long = "xlator-option", value_name = "KEY=VALUE")]
     options: Vec<String>,
+    /// Refuse to start unless management encryption is on, or off. /var/lib/glusterd/secure-access turns it on
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "on")]
+    #[arg(value_parser = |value: &str| gluster_format::volfile::boolean(value).ok_or("expected on or off"))]
+    secure_mgmt: Option<bool>,
     /// Form a new pool from this server and all volumes, after a majority of the servers was lost permanently
     #[arg(long)]
     force_new_pool: bool,
@@ -109,7 +115,9 @@ pub fn glusterd(args: Vec<OsString>) -> ExitCode {
             return ExitCode::from(error.exit_code() as u8);
         }
     };
-    let outcome = Settings::read(&arguments.volfile, &arguments.options).and_then(|settings| {
+    let outcome = Settings::read(&arguments.volfile, &arguments.options).and_then(|mut settings| {
+        settings.tls =
+            ManagementTls::read(&settings.tls_options, &settings.directory, arguments.secure_mgmt)?;
         if arguments.no_daemon { daemon::serve(&arguments, settings) } else { daemonize(&args, &settings) }
     });
     match outcome {

@@ -106,6 +106,10 @@ fn serve(arguments: &Arguments) -> anyhow::Result<()> {
         tracing::info!("brick {} of volume {}", export.name, options.volume);
         bricks.push((export, Brick::open(options, policy)?));
     }
+    anyhow::ensure!(
+        bricks.windows(2).all(|pair| pair[0].0.access_policy().tls == pair[1].0.access_policy().tls),
+        "the volfiles have different TLS options, so their bricks cannot share a port"
+    );
     // Install the handlers first: glusterd may send SIGHUP as soon as the port is open.
     let mut signals = Signals::new([SIGTERM, SIGINT, SIGHUP, SIGUSR1])?;
     let listener = TcpListener::bind(arguments.listen).with_context(|| arguments.listen.to_string())?;

@@ -50,6 +50,9 @@ pub fn receive(stream: &mut impl Read) -> io::Result<Vec<u8>> {
     loop {
         let mut mark = [0; MARK_BYTES];
         stream.read_exact(&mut mark)?;
+        if bytes.is_empty() && tls::is_tls_record(&mark) {
+            return Err(tls::Error::PeerUsesTls.into());
+        }
         let (length, is_last) = record::decode_mark(mark, bytes.len()).map_err(protocol_error)?;
         let there = bytes.len();
         Read::take(&mut *stream, length as u64).read_to_end(&mut bytes)?;

@@ -2,15 +2,16 @@
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::fd::{AsFd, BorrowedFd};
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use gluster_format::program::{CALLBACK, Callback};
 use gluster_format::record::MARK_BYTES;
 use gluster_format::rpc::Call;
-use rustix::net::Shutdown;
 
+use crate::lock;
+use crate::socket::{Progress, Socket};
 use crate::stream::{Inbox, Outbox};
 
 /// A client is disconnected when its unsent replies exceed this size.
@@ -28,6 +29,8 @@ pub(super) enum Received {
     Nothing,
     /// The client's connection must be closed. Holds the reason, unless the client closed it normally.
     End(Option<String>),
+    /// The client's connection must be closed because of TLS.
+    Refused(tls::Error),
 }
 
 /// One client's socket and buffers, shared by all server threads. Only one thread reads from it at a time;
@@ -42,7 +45,7 @@ pub struct Connection<S> {
     pub is_identified: AtomicBool,
     /// The state that the RPC service keeps for this client, set before the client's first call.
     pub session: std::sync::OnceLock<S>,
-    socket: OwnedFd,
+    socket: Socket,
     inbox: Mutex<Inbox>,
     /// The number of pending readiness events. The thread that raises it from 0 reads the socket; the others
     /// leave their event to that thread.
@@ -63,12 +66,8 @@ impl<S> AsFd for Connection<S> {
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl<S> Connection<S> {
-    pub(super) fn new(id: u64, peer: Option<SocketAddr>, socket: OwnedFd) -> Self {
+    pub(super) fn new(id: u64, peer: Option<SocketAddr>, socket: Socket) -> Self {
         Self {
             id,
             peer,
@@ -88,6 +87,16 @@ impl<S> Connection<S> {
     /// The state that the RPC service created for this client in `Service::connected`.
     pub fn session(&self) -> &S {
         self.session.get().expect("set before the first call")
+    }
+
+    /// The common name in the client's verified certificate. `None` without TLS.
+    pub fn certificate_name(&self) -> Option<String> {
+        self.socket.peer_name()
+    }
+
+    /// Whether the client is connected over TCP without TLS.
+    pub const fn is_in_clear(&self) -> bool {
+        self.peer.is_some() && !self.socket.is_encrypted()
     }
 
     /// The total bytes received from and sent to the client, in that order.
@@ -155,14 +164,22 @@ impl<S> Connection<S> {
                 }
                 Ok(None) if is_drained => return Received::Nothing,
                 Ok(None) => {}
+                Err(_) if self.is_in_clear() && inbox.holds_tls() => {
+                    self.socket.send_alert(&tls::Session::MISMATCH_ALERT);
+                    return Received::Refused(tls::Error::PeerUsesTls);
+                }
                 Err(error) => return Received::End(Some(error.to_string())),
             }
-            let before = inbox.len();
             match inbox.receive(&self.socket) {
                 // Any later input raises a new edge-triggered event (epoll(7), question 9).
-                Ok(is_all) => is_drained = is_all && (!is_read_empty || inbox.len() == before),
+                Ok(read) => is_drained = read == Progress::Nothing || read == Progress::All && !is_read_empty,
                 Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Received::End(None),
-                Err(error) => return Received::End(Some(error.to_string())),
+                Err(error) => {
+                    return match tls::Error::within(&error) {
+                        Some(why) => Received::Refused(why.clone()),
+                        None => Received::End(Some(error.to_string())),
+                    };
+                }
             }
         }
     }
@@ -206,7 +223,7 @@ impl<S> Connection<S> {
     /// Shuts the socket down. The next thread that polls it sees end of file and cleans up.
     pub fn close(&self) {
         if !self.is_closed.swap(true, Ordering::AcqRel) {
-            let _ = rustix::net::shutdown(&self.socket, Shutdown::Both);
+            self.socket.shutdown();
         }
     }
 }

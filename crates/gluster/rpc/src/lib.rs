@@ -3,15 +3,17 @@
 //! A daemon implements [`Service`] and runs a [`Server`]. All threads wait on one epoll instance. A thread
 //! takes one record from a ready connection and executes the call itself, while other threads take the
 //! records that follow. The calls of one client therefore run concurrently, and no call is handed between
-//! threads.
+//! threads. A TLS handshake advances in the same way, so a slow client occupies no thread.
 
 pub mod client;
 mod connection;
 mod programs;
 mod server;
+mod socket;
 mod stream;
+mod tls_config;
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use gluster_format::record::RECORD_BYTES_MAX;
 use gluster_format::rpc::{AcceptError, Call, Reply};
@@ -20,7 +22,9 @@ use gluster_format::xdr::Reader;
 pub use connection::Connection;
 pub use programs::ProgramTable;
 pub use server::{Listener, Server};
+pub use socket::{Progress, Socket};
 pub use stream::{Inbox, Outbox};
+pub use tls_config::{SECURE_ACCESS, TLS_OPTION_PREFIX, TlsConfig, secure_access};
 
 /// The application behind a [`Server`]: it executes calls and tracks clients.
 pub trait Service: Send + Sync + 'static {
@@ -30,6 +34,11 @@ pub trait Service: Send + Sync + 'static {
     /// The longest record accepted from a client that has not identified itself yet
     /// (`Connection::is_identified`).
     const UNIDENTIFIED_RECORD_BYTES_MAX: usize = RECORD_BYTES_MAX;
+
+    /// The TLS configuration for a new TCP connection, or `None` for clear text. Unix sockets never use TLS.
+    fn tls(&self) -> Option<Arc<TlsConfig>> {
+        None
+    }
 
     /// Creates the state for a new connection, before its first call.
     fn connected(&self, connection: &Connection<Self::Session>) -> Self::Session;
@@ -65,4 +74,8 @@ pub(crate) fn header(xid: u32, outcome: Result<(), AcceptError>) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(40);
     Reply { xid, outcome }.write(&mut bytes);
     bytes
+}
+
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -6,7 +6,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixListener;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use gluster_format::rpc::Message;
@@ -16,7 +16,7 @@ use rustix::event::{EventfdFlags, eventfd};
 use rustix::io::Errno;
 
 use super::connection::{Connection, Received};
-use super::{Outcome, Service, header};
+use super::{Outcome, Service, Socket, TlsConfig, header, lock};
 
 /// Limit on simultaneous clients. Their sockets use few descriptors compared with the files that they open.
 const CONNECTIONS_MAX: usize = 8 << 10;
@@ -123,7 +123,7 @@ impl<S: Service> Server<S> {
     }
 
     fn table(&self) -> MutexGuard<'_, HashMap<u64, Arc<Connection<S::Session>>>> {
-        self.connections.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.connections)
     }
 
     /// The connection with this ID, if it is still open.
@@ -197,6 +197,14 @@ impl<S: Service> Server<S> {
                 "{CONNECTIONS_MAX} clients are connected, which is the limit; refusing a new connection"
             );
         }
+        let start = |config: Arc<TlsConfig>| config.context()?.accept();
+        let socket: Socket = match peer.and_then(|_| self.service.tls()).map(start).transpose() {
+            Ok(session) => Socket::new(socket, session),
+            Err(why) => {
+                Socket::new(socket, None).send_alert(&tls::Session::NOT_READY_ALERT);
+                return log_refusal(peer, &why);
+            }
+        };
         let id = self.next.fetch_add(1, Ordering::Relaxed);
         let connection = Arc::new(Connection::new(id, peer, socket));
         let session = self.service.connected(&connection);
@@ -221,6 +229,10 @@ impl<S: Service> Server<S> {
                 if let Some(why) = why {
                     tracing::info!("the connection of client {id} at {:?} has ended: {why}", connection.peer);
                 }
+                self.disconnect(&connection);
+            }
+            Received::Refused(why) => {
+                log_refusal(connection.peer, &why);
                 self.disconnect(&connection);
             }
             Received::Record(record, has_more) => {
@@ -284,4 +296,9 @@ impl<S: Service> Server<S> {
             self.service.disconnected(connection);
         }
     }
+}
+
+fn log_refusal(peer: Option<SocketAddr>, why: &tls::Error) {
+    let address: String = peer.map(|peer| peer.ip().to_canonical().to_string()).unwrap_or_default();
+    tracing::warn!("no TLS connection with the client at {address}: {why}");
 }

@@ -1,12 +1,11 @@
 //! Receive and send buffers for RPC records on a non-blocking socket.
 
-use std::io::{self, IoSlice};
-use std::os::fd::AsFd;
+use std::io;
 
 use gluster_format::Malformed;
 use gluster_format::record::{self, MARK_BYTES};
-use rustix::io::Errno;
-use rustix::net::{RecvFlags, SendAncillaryBuffer, SendFlags};
+
+use crate::socket::{Progress, Socket};
 
 /// How far to read beyond the current fragment, so that most calls arrive with one system call.
 const AHEAD_BYTES: usize = 8 << 10;
@@ -24,33 +23,23 @@ pub struct Inbox {
 }
 
 impl Inbox {
-    /// Does one non-blocking read. Returns whether it drained the socket.
-    ///
-    /// # Errors
-    /// Any socket error, or `UnexpectedEof` if the peer has closed the connection.
-    pub fn receive(&mut self, socket: impl AsFd) -> io::Result<bool> {
-        let Self { bytes, end, .. } = self;
-        // Grow the buffer with the data received, not with the length that the peer announces.
-        let room = end.saturating_sub(bytes.len()).min(1 << 20) + AHEAD_BYTES;
-        bytes.reserve(room);
-        match rustix::net::recv(socket, &mut bytes.spare_capacity_mut()[..room], RecvFlags::DONTWAIT) {
-            Ok((_, 0)) => {
-                Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the other side has closed the connection"))
-            }
-            Ok(((read, _), _)) => {
-                let length = read.len();
-                // SAFETY: the kernel has initialized `length` bytes of the spare capacity.
-                unsafe { bytes.set_len(bytes.len() + length) };
-                Ok(length < room)
-            }
-            Err(Errno::AGAIN) => Ok(true),
-            Err(Errno::INTR) => Ok(false),
-            Err(error) => Err(error.into()),
-        }
+    pub(crate) fn holding(bytes: Vec<u8>) -> Self {
+        Self { bytes, ..Self::default() }
     }
 
-    pub(crate) fn len(&self) -> usize {
-        self.bytes.len()
+    /// Does one non-blocking read.
+    ///
+    /// # Errors
+    /// Any socket or TLS error, or `UnexpectedEof` if the peer has closed the connection.
+    pub fn receive(&mut self, socket: &Socket) -> io::Result<Progress> {
+        // Grow the buffer with the data received, not with the length that the peer announces.
+        let room: usize = self.end.saturating_sub(self.bytes.len()).min(1 << 20) + AHEAD_BYTES;
+        socket.receive(&mut self.bytes, room)
+    }
+
+    /// Whether the buffer starts with a TLS record instead of a record mark.
+    pub(crate) fn holds_tls(&self) -> bool {
+        self.end == 0 && tls::is_tls_record(&self.bytes)
     }
 
     /// The length of the current record, according to the marks received so far.
@@ -101,6 +90,8 @@ impl Inbox {
 pub struct Outbox {
     bytes: Vec<u8>,
     sent: usize,
+    /// Bytes that count as sent still wait in the TLS session.
+    has_ciphertext: bool,
 }
 
 impl Outbox {
@@ -109,8 +100,9 @@ impl Outbox {
         self.bytes.len() - self.sent
     }
 
+    /// Whether the socket has taken everything.
     pub fn is_empty(&self) -> bool {
-        self.len() == 0
+        self.len() == 0 && !self.has_ciphertext
     }
 
     /// Queues one record, the concatenation of `parts`, for the next [`Self::flush`].
@@ -133,9 +125,11 @@ impl Outbox {
     ///
     /// # Errors
     /// Any socket error other than `EAGAIN`.
-    pub fn send(&mut self, socket: impl AsFd, parts: &[&[u8]]) -> Result<(), Errno> {
+    pub fn send(&mut self, socket: &Socket, parts: &[&[u8]]) -> io::Result<()> {
         let part = |at: usize| parts.get(at).copied().unwrap_or_default();
-        let sent = send(socket, [&self.bytes[self.sent..], &mark(parts), part(0), part(1), part(2)])?;
+        let sent: usize;
+        (sent, self.has_ciphertext) =
+            socket.send([&self.bytes[self.sent..], &mark(parts), part(0), part(1), part(2)])?;
         let of_waiting = sent.min(self.len());
         self.advance(of_waiting);
         self.queue_unsent(parts, sent - of_waiting);
@@ -146,11 +140,14 @@ impl Outbox {
     ///
     /// # Errors
     /// Any socket error other than `EAGAIN`.
-    pub fn flush(&mut self, socket: impl AsFd) -> Result<(), Errno> {
-        while !self.is_empty() {
-            match send(&socket, [&self.bytes[self.sent..]])? {
-                0 => break,
-                sent => self.advance(sent),
+    pub fn flush(&mut self, socket: &Socket) -> io::Result<()> {
+        // A TLS session also has output of its own, such as the rest of a handshake.
+        while self.sent < self.bytes.len() || socket.is_encrypted() {
+            let sent: usize;
+            (sent, self.has_ciphertext) = socket.send([&self.bytes[self.sent..]])?;
+            self.advance(sent);
+            if sent == 0 || socket.is_encrypted() {
+                break;
             }
         }
         Ok(())
@@ -158,22 +155,14 @@ impl Outbox {
 
     fn advance(&mut self, sent: usize) {
         self.sent += sent;
-        if self.is_empty() {
-            *self = Self::default();
+        if self.sent == self.bytes.len() {
+            (self.bytes, self.sent) = (Vec::new(), 0);
         }
     }
 }
 
 fn mark(parts: &[&[u8]]) -> [u8; MARK_BYTES] {
     record::mark(parts.iter().map(|part| part.len()).sum())
-}
-
-fn send<const N: usize>(socket: impl AsFd, parts: [&[u8]; N]) -> Result<usize, Errno> {
-    let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
-    match rustix::net::sendmsg(socket, &parts.map(IoSlice::new), &mut SendAncillaryBuffer::default(), flags) {
-        Err(Errno::AGAIN) => Ok(0),
-        sent => sent,
-    }
 }
 
 #[cfg(test)]

@@ -45,6 +45,8 @@ pub enum Setting {
     OomScore(i16),
     /// `server-port=`: the port of glusterd.
     Port(u16),
+    /// `secure-mgmt`: whether connections to glusterd use TLS.
+    SecureManagement(bool),
     /// `selinux`: whether SELinux labels and file capabilities are enabled.
     SeLinux(bool),
     /// `xlator-option=transport.address-family=`: the family of server addresses to try first.

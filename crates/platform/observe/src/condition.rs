@@ -178,6 +178,17 @@ codes! {
     SPACE_LOW: Warning "space-low"
         "Less than 5% of a GFS2 file system or of a brick is free."
         "Delete files, or add space (`gfs2_grow`, `gluster volume add-brick`).";
+    TLS_UNUSABLE: Critical "tls-unusable"
+        "This host's TLS certificate, key or list of authorities is missing or unusable, or its certificate is \
+         not valid now. Existing connections continue, but new ones fail."
+        "Replace the file that the reason names. New connections use it without a restart.";
+    TLS_EXPIRING: Warning "tls-expiring"
+        "This host's TLS certificate expires within 14 days. New connections will then fail."
+        "Renew the certificate. If it is self-signed, first add the new one to every host's list of authorities.";
+    TLS_NOT_APPLIED: Warning "tls-not-applied"
+        "TLS was turned on or off after a process had started or a client had connected, and the earlier setting \
+         still applies to it."
+        "Restart or mount again what the reason names.";
     POOL_NO_QUORUM: Warning "pool-no-quorum"
         "No majority of the pool's servers is reachable. Volumes are served, but cannot be changed."
         "Start glusterd on the missing servers; see `gluster peer status`.";

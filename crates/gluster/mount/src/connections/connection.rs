@@ -2,7 +2,6 @@
 //! recalls, on a non-blocking socket.
 
 use std::io;
-use std::net::{Shutdown, TcpStream};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -15,7 +14,7 @@ use gluster_format::program::{CALLBACK, Callback, DUMP, Dump, FOP};
 use gluster_format::rpc::{Call, Caller, Message};
 use gluster_format::xdr::{Reader, Xdr};
 use gluster_rpc::client::protocol_error;
-use gluster_rpc::{Inbox, Outbox};
+use gluster_rpc::{Inbox, Outbox, Socket};
 use rustc_hash::FxHashMap;
 
 use super::Leasing;
@@ -38,7 +37,7 @@ pub fn uptime() -> Duration {
 /// A client's established connection to a brick. The event loop thread does its socket I/O, and a thread
 /// dedicated to this brick sends its pings and lease renewals in [`Self::run_timers`].
 pub struct Connection {
-    socket: TcpStream,
+    socket: Socket,
     reactor: Arc<Reactor>,
     leasing: Option<Arc<Leasing>>,
     state: Mutex<State>,
@@ -76,16 +75,21 @@ impl Connection {
     /// Wraps a socket that is connected to a brick, and registers it with the event loop `reactor`. Pass
     /// `leasing` only if the brick has agreed to grant caching leases.
     pub fn start(
-        socket: TcpStream,
+        stream: tls::Stream,
         reactor: &Arc<Reactor>,
         leasing: Option<Arc<Leasing>>,
     ) -> io::Result<Arc<Self>> {
-        let state =
-            Mutex::new(State { session: leasing.as_ref().map(|_| Session::default()), ..State::default() });
+        let (socket, inbox): (Socket, Inbox) = Socket::from_stream(stream);
+        let session: Option<Session> = leasing.as_ref().map(|_| Session::default());
+        let state = Mutex::new(State { session, inbox, ..State::default() });
         let connection =
             Arc::new(Self { socket, reactor: Arc::clone(reactor), leasing, state, wakeup: Condvar::new() });
         reactor.watch(Arc::clone(&connection) as _)?;
         Ok(connection)
+    }
+
+    pub const fn is_encrypted(&self) -> bool {
+        self.socket.is_encrypted()
     }
 
     pub fn has_leases(&self) -> bool {
@@ -166,7 +170,7 @@ impl Connection {
         if payload.len() <= BATCHED_BYTES_MAX {
             state.outbox.queue(&[bytes, payload]);
         } else if let Err(why) = state.outbox.send(&self.socket, &[bytes, payload]) {
-            return self.fail(state, why.into());
+            return self.fail(state, why);
         }
         if was_empty && !state.outbox.is_empty() {
             self.reactor.flush_soon(Arc::clone(self) as _);
@@ -175,7 +179,7 @@ impl Connection {
 
     fn drain(&self, state: &mut State) {
         if let Err(why) = state.outbox.flush(&self.socket) {
-            self.fail(state, why.into());
+            self.fail(state, why);
         } else if state.is_congested == state.outbox.is_empty() {
             state.is_congested = !state.is_congested;
             self.reactor.watch_writable(self, state.is_congested);
@@ -187,7 +191,7 @@ impl Connection {
     fn fail(&self, state: &mut State, why: io::Error) {
         state.session = None;
         state.failure.get_or_insert(why);
-        let _ = self.socket.shutdown(Shutdown::Both);
+        self.socket.shutdown();
         self.reactor.unwatch(self);
         self.wakeup.notify_one();
     }

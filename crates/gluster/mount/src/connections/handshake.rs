@@ -1,4 +1,4 @@
-//! Establishes a connection to a brick: port lookup, TCP connect and SETVOLUME.
+//! Establishes a connection to a brick: port lookup, TCP connect, TLS and SETVOLUME.
 
 use std::io;
 use std::sync::Arc;
@@ -10,13 +10,15 @@ use gluster_format::lease::FEATURE_KEY;
 use gluster_format::program::{FOP, HANDSHAKE, Handshake};
 use gluster_format::volfile::boolean;
 use gluster_format::xdr::{Reader, Xdr};
+use gluster_rpc::TlsConfig;
 use gluster_rpc::client::{call, protocol_error};
 use mount_options::glusterfs::Family;
 
 use super::connection::Connection;
 use super::{BrickConnections, BrickLink};
 use crate::portmap::brick_port;
-use crate::tcp::{connect, connect_privileged};
+use crate::sync::locked;
+use crate::tcp::{connect, connect_privileged, with_tls_advice};
 
 impl BrickConnections {
     /// Connects to a brick and performs the SETVOLUME handshake.
@@ -28,12 +30,13 @@ impl BrickConnections {
             Ok(port) => port,
             Err(_) => brick_port(host, path, family)?,
         };
+        let tls: Option<Arc<TlsConfig>> = locked(&link.tls).clone();
         let mut stream = match boolean(get("client-bind-insecure")) {
-            Some(false) => connect_privileged(host, port, family)?,
-            _ => connect(host, port, family)?,
+            Some(false) => connect_privileged(host, port, family, tls.as_deref())?,
+            _ => connect(host, port, family, tls.as_deref())?,
         };
-        let peer = stream.peer_addr()?.ip();
-        link.is_local.store(peer.is_loopback() || peer == stream.local_addr()?.ip(), Relaxed);
+        let peer = stream.socket().peer_addr()?.ip();
+        link.is_local.store(peer.is_loopback() || peer == stream.socket().local_addr()?.ip(), Relaxed);
         let identity = format!("{}{}-RECON_NO:-{count}", self.identity, link.translator.name);
         let mut dict = Dict::from_iter(
             [
@@ -61,8 +64,10 @@ impl BrickConnections {
         }
         let mut arguments = Vec::new();
         SetVolume { dict: dict.serialize().into() }.write(&mut arguments);
-        let answer =
-            call(&mut stream, 1, (HANDSHAKE.0, HANDSHAKE.1, Handshake::SetVolume as u32), &arguments)?;
+        let procedure: (u32, u32, u32) = (HANDSHAKE.0, HANDSHAKE.1, Handshake::SetVolume as u32);
+        let answer: Vec<u8> = with_tls_advice(&mut stream, "set client.ssl on", |stream| {
+            call(stream, 1, procedure, &arguments)
+        })?;
         let reply = SetVolumeReply::read(&mut Reader::new(&answer)).map_err(protocol_error)?;
         let reply_dict = Dict::deserialize(&reply.dict).map_err(protocol_error)?;
         if reply.result < 0 {
@@ -72,7 +77,7 @@ impl BrickConnections {
                 format!("the brick refused this client: {why}"),
             ));
         }
-        link.liveness.attach(&stream)?;
+        link.liveness.attach(stream.socket())?;
         Connection::start(
             stream,
             &self.reactor,

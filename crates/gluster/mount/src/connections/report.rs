@@ -28,6 +28,14 @@ impl BrickConnections {
                 );
             }
         }
+        if let Some(tls) = links.iter().find_map(|link| locked(&link.tls).clone()) {
+            tls.raise(&mut subject, "client.ssl");
+            if self.open_connections().iter().any(|connection| !connection.is_encrypted()) {
+                let reason: &str =
+                    "this mount connected before client.ssl was turned on, and uses clear text";
+                subject.raise(&condition::TLS_NOT_APPLIED, reason);
+            }
+        }
         subject.state += &format!(", {connected} of {} bricks connected", links.len());
         let volume = locked(&self.volume).upgrade();
         for name in volume.iter().flat_map(|volume| volume.unavailable_subvolumes()) {

@@ -1,11 +1,12 @@
-//! Client authentication, by address (`auth/addr`) or by the volume's user name and password (`auth/login`),
-//! and uid squashing.
+//! Client authentication, by address (`auth/addr`) or by the volume's user name and password or the name in a
+//! certificate (`auth/login`), and uid squashing.
 
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 
 use gluster_format::dict::Dict;
 use gluster_format::handshake::SUBDIRECTORY_KEY;
 use gluster_format::rpc::Caller;
+use gluster_rpc::Connection;
 use ipnet::IpNet;
 
 /// The access rules from the `protocol/server` options of a brick's volfile.
@@ -18,38 +19,74 @@ pub struct Access {
     pub reject: Vec<String>,
     /// The user names in `auth.login.BRICK.allow`, with their passwords.
     pub logins: Vec<(String, String)>,
+    /// `auth.login.BRICK.ssl-allow`: glob patterns for the common names of clients that use TLS.
+    pub certificate_names: Option<Vec<String>>,
     /// `rpc-auth-allow-insecure off`: authentication by address requires a privileged source port.
     pub needs_privileged_port: bool,
     /// `strict-auth-accept`: only a login is accepted, never an address.
     pub needs_login: bool,
 }
 
+/// What a client's connection shows about it.
+#[derive(Clone, Debug, Default)]
+pub struct Origin {
+    /// `None` on a Unix socket.
+    pub address: Option<SocketAddr>,
+    /// The common name in the client's verified certificate. `None` without TLS.
+    pub certificate_name: Option<String>,
+}
+
+impl Origin {
+    pub fn of<S>(connection: &Connection<S>) -> Self {
+        Self { address: connection.peer, certificate_name: connection.certificate_name() }
+    }
+}
+
 impl Access {
-    /// Whether the client may use the brick. A client that sends credentials is judged by those alone.
-    pub fn admits(&self, peer: Option<SocketAddr>, handshake: &Dict<'_>) -> bool {
-        if let (Some(user), Some(password)) = (handshake.text("username"), handshake.text("password")) {
+    /// Whether the client may use the brick. If it sends credentials, they must be right.
+    pub fn admits(&self, origin: &Origin, handshake: &Dict<'_>) -> bool {
+        let is_known = |(user, password): (&[u8], &[u8])| {
             let knows = |(name, secret): &(String, String)| {
                 name.as_bytes() == user && constant_time_eq(secret.as_bytes(), password)
             };
-            return self.logins.iter().any(knows);
-        }
-        self.admits_from(peer, subdirectory(handshake))
+            self.logins.iter().any(knows)
+        };
+        let login: Option<(&[u8], &[u8])> = credentials(handshake);
+        login.is_none_or(is_known) && self.admits_from(origin, login.is_some(), subdirectory(handshake))
     }
 
-    /// Whether a client without credentials may mount `directory` from this address.
-    pub fn admits_from(&self, peer: Option<SocketAddr>, directory: &[u8]) -> bool {
-        if self.needs_login
-            || self.needs_privileged_port
-                && peer.is_some_and(|peer| !capabilities::is_privileged_port(peer.port()))
+    /// Whether a client may mount `directory`. With TLS it must be on the list of names, if there is one, and then
+    /// need not be in `allow`. The address of a client that has logged in does not matter.
+    pub fn admits_from(&self, origin: &Origin, has_logged_in: bool, directory: &[u8]) -> bool {
+        let is_named: Option<bool> = self.lists_name(origin);
+        if is_named == Some(false) || has_logged_in {
+            return is_named != Some(false);
+        }
+        if self.needs_privileged_port
+            && origin.address.is_some_and(|peer| !capabilities::is_privileged_port(peer.port()))
         {
             return false;
         }
-        let address: Option<IpAddr> = peer.map(|peer| peer.ip().to_canonical());
+        let address: Option<IpAddr> = origin.address.map(|peer| peer.ip().to_canonical());
         let is_in = |entries: &[String]| {
             is_listed(entries.iter().flat_map(|entry| patterns(entry, directory)), address)
         };
-        !is_in(&self.reject) && (self.allow.is_empty() || is_in(&self.allow))
+        !is_in(&self.reject)
+            && (is_named.is_some() || !self.needs_login && (self.allow.is_empty() || is_in(&self.allow)))
     }
+
+    /// Whether `auth.ssl-allow` has the client's name. `None` without that option, or without TLS.
+    pub fn lists_name(&self, origin: &Origin) -> Option<bool> {
+        let name: Vec<char> = origin.certificate_name.as_ref()?.chars().collect();
+        let fits =
+            |pattern: &String| conf::include::name_matches(&pattern.chars().collect::<Vec<char>>(), &name);
+        Some(self.certificate_names.as_ref()?.iter().any(fits))
+    }
+}
+
+/// The user name and password in a SETVOLUME, if it has both.
+pub fn credentials<'a>(handshake: &'a Dict<'_>) -> Option<(&'a [u8], &'a [u8])> {
+    handshake.text("username").zip(handshake.text("password"))
 }
 
 /// The directory that a SETVOLUME asks to mount, `/` by default.
@@ -137,7 +174,14 @@ mod tests {
 
     use gluster_format::rpc::Caller;
 
-    use super::{Access, Squash};
+    use super::{Access, Origin, Squash};
+
+    fn at(address: &str) -> Origin {
+        Origin {
+            address: Some(format!("{address}:1023").parse().expect("an address")),
+            certificate_name: None,
+        }
+    }
 
     fn login(user: &str, password: &str) -> Dict<'static> {
         Dict::from_iter([(&b"username"[..], Value::text(user)), (&b"password"[..], Value::text(password))])
@@ -145,22 +189,21 @@ mod tests {
 
     #[test]
     fn by_address() {
-        let from = |address: &str| Some(format!("{address}:49150").parse().expect("an address"));
         let access = Access { allow: vec!["192.168.50.*".into()], ..Access::default() };
-        assert!(access.admits(from("192.168.50.11"), &Dict::default()));
-        assert!(!access.admits(from("192.168.5.11"), &Dict::default()));
-        assert!(!access.admits(from("10.192.168.50"), &Dict::default()));
-        assert!(Access::default().admits(from("10.0.0.1"), &Dict::default()));
+        assert!(access.admits(&at("192.168.50.11"), &Dict::default()));
+        assert!(!access.admits(&at("192.168.5.11"), &Dict::default()));
+        assert!(!access.admits(&at("10.192.168.50"), &Dict::default()));
+        assert!(Access::default().admits(&at("10.0.0.1"), &Dict::default()));
         let access = Access { reject: vec!["10.*".into()], ..Access::default() };
-        assert!(!access.admits(from("10.0.0.1"), &Dict::default()));
-        assert!(access.admits(from("11.0.0.1"), &Dict::default()));
+        assert!(!access.admits(&at("10.0.0.1"), &Dict::default()));
+        assert!(access.admits(&at("11.0.0.1"), &Dict::default()));
     }
 
     #[test]
     fn every_form_of_a_rule_rejects() {
         let admits = |rule: &str, address: &str| {
             let access = Access { reject: vec![rule.into()], ..Access::default() };
-            access.admits_from(format!("{address}:1023").parse().ok(), b"/")
+            access.admits_from(&at(address), false, b"/")
         };
         for (rule, rejected, admitted) in [
             ("localhost", "127.0.0.1", "10.0.0.1"),
@@ -178,7 +221,7 @@ mod tests {
     fn shared_storage_needs_the_login() {
         let access =
             Access { needs_login: true, logins: vec![("u".into(), "p".into())], ..Access::default() };
-        let peer = "10.0.0.1:1023".parse().ok();
+        let peer = &at("10.0.0.1");
         assert!(access.admits(peer, &login("u", "p")) && !access.admits(peer, &Dict::default()));
     }
 
@@ -187,7 +230,7 @@ mod tests {
         let (allow, reject) =
             (vec!["/(11.*)".into(), "/a(12.*|10.*)".into(), "/b(*)".into()], vec!["/b(10.*)".into()]);
         let access = Access { allow, reject, ..Access::default() };
-        let admits = |directory: &str| access.admits_from("10.0.0.1:1023".parse().ok(), directory.as_bytes());
+        let admits = |directory: &str| access.admits_from(&at("10.0.0.1"), false, directory.as_bytes());
         assert!(admits("/a"));
         assert!(!["/", "", "/a/..", "/a/below", "/ab", "/b", "//b/"].into_iter().any(admits));
     }
@@ -196,11 +239,31 @@ mod tests {
     fn by_login_from_anywhere() {
         let logins = vec![("user".to_owned(), "secret".to_owned())];
         let access = Access { allow: vec!["192.168.50.*".into()], logins, ..Access::default() };
-        let elsewhere = Some("192.168.25.3:1023".parse().expect("an address"));
+        let elsewhere = &at("192.168.25.3");
         assert!(access.admits(elsewhere, &login("user", "secret")));
         assert!(!access.admits(elsewhere, &login("user", "wrong!")));
         assert!(!access.admits(elsewhere, &login("other", "secret")));
         assert!(!access.admits(elsewhere, &Dict::default()));
+    }
+
+    #[test]
+    fn by_certificate_name() {
+        let named = |name: &str, address| Origin { certificate_name: Some(name.into()), ..at(address) };
+        let logins = vec![("u".into(), "p".into())];
+        let mut access =
+            Access { allow: vec!["10.*".into()], reject: vec!["12.*".into()], logins, ..Access::default() };
+        let anonymous = &Dict::default();
+        assert!(access.admits(&named("db", "10.0.0.1"), anonymous));
+        assert!(!access.admits(&named("web1", "11.0.0.1"), anonymous));
+        access.certificate_names = Some(vec!["web*".into()]);
+        assert!(access.admits(&named("web1", "11.0.0.1"), anonymous));
+        assert!(!access.admits(&named("web1", "12.0.0.1"), anonymous));
+        assert!(!access.admits(&named("web1", "10.0.0.1"), &login("u", "wrong")));
+        for name in ["db", ""] {
+            assert!(!access.admits(&named(name, "10.0.0.1"), anonymous));
+            assert!(!access.admits(&named(name, "10.0.0.1"), &login("u", "p")));
+        }
+        assert!(access.admits(&at("10.0.0.1"), anonymous), "the list applies only with TLS");
     }
 
     #[test]

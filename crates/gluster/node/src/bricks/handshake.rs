@@ -1,5 +1,6 @@
 //! SETVOLUME, the handshake in which a client selects a brick and authenticates.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use gluster_format::Malformed;
@@ -10,9 +11,11 @@ use rustix::io::Errno;
 
 use gluster_rpc::Connection;
 
+use super::access::Origin;
+use super::volfile::AccessPolicy;
 use super::{Binding, BrickService, Session, access, encode};
 
-/// Why a client is not admitted. Clients log these texts, which are upstream's.
+/// Why a client is not admitted. Clients log these texts, which start as upstream's do.
 #[derive(Debug, thiserror::Error)]
 enum SetVolumeError {
     #[error("No remote-subvolume option specified")]
@@ -25,6 +28,8 @@ enum SetVolumeError {
     OtherVolume,
     #[error("Authentication failed")]
     Denied,
+    #[error("Authentication failed: the certificate's name '{}' is not in auth.ssl-allow", .0.escape_debug())]
+    NameNotAllowed(String),
     #[error("subdirectory for mount \"{}\" is not found", .0.escape_ascii())]
     UnknownSubdirectory(Vec<u8>),
 }
@@ -34,7 +39,7 @@ impl SetVolumeError {
         match self {
             Self::NoBrickName | Self::NoProcessUuid | Self::OtherVolume => Errno::INVAL,
             Self::UnknownBrick(_) | Self::UnknownSubdirectory(_) => Errno::NOENT,
-            Self::Denied => Errno::ACCESS,
+            Self::Denied | Self::NameNotAllowed(_) => Errno::ACCESS,
         }
     }
 }
@@ -99,7 +104,15 @@ impl BrickService {
         if handshake.text("volume-id").is_some_and(|other| other != id.as_bytes()) {
             return Err(SetVolumeError::OtherVolume);
         }
-        if !served.access_policy().access.admits(connection.peer, handshake) {
+        let (policy, origin): (Arc<AccessPolicy>, Origin) = (served.access_policy(), Origin::of(connection));
+        // The connection may have been accepted before `server.ssl` was turned on.
+        if policy.tls.is_some() && connection.is_in_clear() {
+            return Err(SetVolumeError::Denied);
+        }
+        if policy.access.lists_name(&origin) == Some(false) {
+            return Err(SetVolumeError::NameNotAllowed(origin.certificate_name.unwrap_or_default()));
+        }
+        if !policy.access.admits(&origin, handshake) {
             return Err(SetVolumeError::Denied);
         }
         let directory = access::subdirectory(handshake).to_vec();
@@ -109,8 +122,13 @@ impl BrickService {
         }
         // With mapped credentials only the brick can check permissions, so the client must not cache under
         // leases.
-        let has_leases =
-            handshake.contains(lease::FEATURE_KEY) && !served.access_policy().maps_callers() && is_whole;
-        Ok(Binding { number, brick, is_trusted: handshake.text("username").is_some(), has_leases, directory })
+        let has_leases = handshake.contains(lease::FEATURE_KEY) && !policy.maps_callers() && is_whole;
+        Ok(Binding {
+            number,
+            brick,
+            is_trusted: access::credentials(handshake).is_some(),
+            has_leases,
+            directory,
+        })
     }
 }

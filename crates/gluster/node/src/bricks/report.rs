@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gluster_brick::Brick;
-use gluster_rpc::Server;
+use gluster_rpc::{Connection, Server};
 use observe::text::count;
 use observe::{Kind, Program, Registration, Subject, condition, metric};
 
-use super::{BrickService, BrickSlot};
+use super::{BrickService, BrickSlot, Session};
 
 /// How often bricks are sampled, which bounds the delay of events for pending heals and low space.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
@@ -31,22 +31,39 @@ impl BrickService {
     fn report(&self, host: &str) -> Vec<Subject> {
         let served =
             self.bricks.iter().enumerate().filter_map(|(number, entry)| Some((number, entry.brick()?)));
-        served.map(|(number, brick)| describe(&brick, host, self.connections_to(number).len())).collect()
+        served.map(|(number, brick)| self.describe_brick(number, &brick, host)).collect()
+    }
+
+    fn describe_brick(&self, number: usize, brick: &Brick, host: &str) -> Subject {
+        let name: String = format!("{host}:{}", brick.root_path().display());
+        let clients: Vec<Arc<Connection<Session>>> = self.connections_to(number);
+        let mut subject: Subject = describe(brick, &name, clients.len());
+        if let Some(tls) = &self.bricks[number].export.access_policy().tls {
+            tls.raise(&mut subject, &name);
+            let in_clear: usize = clients.iter().filter(|client| client.is_in_clear()).count();
+            if in_clear > 0 {
+                let clients: String = count(in_clear as u64, "client");
+                let reason: String = format!(
+                    "the brick {name} has {clients} in clear text, from before server.ssl was turned on"
+                );
+                subject.raise_for(&condition::TLS_NOT_APPLIED, &name, reason);
+            }
+        }
+        subject
     }
 }
 
-fn describe(brick: &Brick, host: &str, clients: usize) -> Subject {
+fn describe(brick: &Brick, name: &str, clients: usize) -> Subject {
     let mut subject = Subject::new(Kind::Volume, brick.volume(), "");
-    let name = format!("{host}:{}", brick.root_path().display());
-    let labels = [("brick", &*name)];
+    let labels = [("brick", name)];
     let pending = brick.pending_heals(PENDING_HEALS_MAX);
     if pending > 0 {
         let at_least = if pending == PENDING_HEALS_MAX { "at least " } else { "" };
         let reason = format!("{at_least}{} to be healed from {name}", count(pending as u64, "file"));
-        subject.raise_for(&condition::VOLUME_HEAL_PENDING, &name, reason);
+        subject.raise_for(&condition::VOLUME_HEAL_PENDING, name, reason);
     }
     if let Some((free, size)) = brick.space_bytes() {
-        subject.check_space(&name, free, size);
+        subject.check_space(name, free, size);
         subject.measure_with(&metric::BRICK_FREE_BYTES, &labels, free);
         subject.measure_with(&metric::BRICK_SIZE_BYTES, &labels, size);
     }

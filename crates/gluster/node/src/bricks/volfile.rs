@@ -10,6 +10,7 @@ use gluster_conf::options::{self, ValueType, boolean, seconds, size_bytes};
 use gluster_format::Malformed;
 use gluster_format::rpc::Caller;
 use gluster_format::volfile::{self, Volume};
+use gluster_rpc::TlsConfig;
 use support::{Risk, Support, Unsupported};
 use uuid::Uuid;
 
@@ -36,6 +37,8 @@ pub struct Export {
 pub struct AccessPolicy {
     pub access: Access,
     pub squash: Squash,
+    /// With `server.ssl`, the TLS options for new connections.
+    pub tls: Option<Arc<TlsConfig>>,
     /// With `manage-gids`, the source of callers' supplementary groups.
     groups: Option<GroupCache>,
 }
@@ -98,8 +101,12 @@ impl Export {
         let name =
             server.subvolumes.first().ok_or(VolfileError::Missing("a subvolume of protocol/server"))?;
         check_support(&volumes, name)?;
-        let terms =
-            AccessPolicy { access: access(server, name), squash: squash(server), groups: groups(server) };
+        let terms = AccessPolicy {
+            access: access(server, name),
+            squash: squash(server),
+            tls: TlsConfig::if_enabled(&server.options).map(Arc::new),
+            groups: groups(server),
+        };
         let served = Self { name: name.clone(), volume_id, access_policy: RwLock::new(Arc::new(terms)) };
         let options = BrickConfig {
             directory: PathBuf::from(directory),
@@ -220,6 +227,9 @@ fn access(server: &Volume, brick: &str) -> Access {
         allow: list(format!("auth.addr.{brick}.allow")),
         reject: list(format!("auth.addr.{brick}.reject")),
         logins: list(format!("auth.login.{brick}.allow")).into_iter().filter_map(login).collect(),
+        certificate_names: server.get(&format!("auth.login.{brick}.ssl-allow")).map(|names| {
+            names.split([' ', ',']).filter(|name| !name.is_empty()).map(str::to_owned).collect()
+        }),
         needs_privileged_port: server.get("rpc-auth-allow-insecure").and_then(boolean) == Some(false),
         needs_login: server.flag("strict-auth-accept") == Some(true),
     }

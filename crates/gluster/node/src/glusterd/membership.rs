@@ -40,6 +40,7 @@ impl Glusterd {
         let reply = peers::send_invitation(self.route(*address), &invitation).map_err(|error| {
             tracing::info!("{host} does not answer a probe: {error}");
             Refusal(match error.kind() {
+                _ if tls::Error::within(&error).is_some() => format!("{host}: {error}"),
                 std::io::ErrorKind::InvalidData => format!(
                     "{host} is served by another glusterd: pools of Lockstep and GlusterFS servers are not supported"
                 ),

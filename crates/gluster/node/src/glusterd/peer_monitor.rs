@@ -40,6 +40,8 @@ struct PeerPoll {
     /// When glusterd sent this peer the status request that is still unanswered, if there is one.
     sent_at: Option<Instant>,
     has_failed: bool,
+    /// Why the last poll failed, if that was because of TLS.
+    tls_error: Option<tls::Error>,
     down_bricks: Vec<String>,
 }
 
@@ -66,6 +68,11 @@ impl PeerMonitor {
         let state = self.lock();
         let is_late = state.changed.is_none_or(|at| at.elapsed() > START_GRACE);
         needs(volume) && (is_late || state.reconciled.volume(&volume.name).is_ok_and(needs))
+    }
+
+    /// Why TLS with a peer failed at the last poll, if it did.
+    pub fn tls_error(&self, server: Uuid) -> Option<tls::Error> {
+        self.lock().peers.get(&server)?.tls_error.clone()
     }
 
     /// The bricks that a peer last reported as down, or `None` if the peer does not reply.
@@ -100,7 +107,11 @@ pub fn run(glusterd: &Glusterd) {
 fn poll(glusterd: &Glusterd, server: Uuid) {
     let peer = match glusterd.request(server, PeerRequest::DownBricks) {
         Ok(PeerReply::Bricks(down_bricks)) => PeerPoll { down_bricks, ..PeerPoll::default() },
-        _ => PeerPoll { has_failed: true, ..PeerPoll::default() },
+        failed => {
+            let tls_error: Option<tls::Error> =
+                failed.err().and_then(|why| tls::Error::within(&why).cloned());
+            PeerPoll { has_failed: true, tls_error, ..PeerPoll::default() }
+        }
     };
     let before = glusterd.peer_monitor.down_bricks(server);
     glusterd.peer_monitor.lock().peers.insert(server, peer);

@@ -1,8 +1,8 @@
 //! The protocol between the servers of a pool: Lockstep's own RPC program, on glusterd's port.
 //!
 //! A connection starts with HELLO, and every later call and reply carries a MAC derived from the pool's
-//! secret. Nothing is encrypted. The secret itself is sent once, in the clear, to a server that joins, so
-//! probing needs a trusted network, as it does upstream.
+//! secret. The secret itself is sent once, to a server that joins. With management encryption all of this is inside
+//! TLS. Without it nothing is encrypted, so probing needs a trusted network, as it does upstream.
 
 mod auth;
 mod client;

@@ -35,6 +35,7 @@ impl Glusterd {
         let mut subject = Subject::new(Kind::Pool, "gluster", "not adopted");
         let findings = pool.findings().into_iter().chain(self.server_findings());
         raise_unsupported_settings(&mut subject, findings, pool.unknown_keys());
+        self.settings.tls.raise(&mut subject);
         if !self.consensus().is_member() {
             subject.raise(&condition::POOL_NOT_ADOPTED, "bricks on other servers are assumed to be up");
             return subject;
@@ -51,10 +52,12 @@ impl Glusterd {
             let (name, is_up) = (peer.name(), servers.contains_key(&peer.id));
             subject.measure_with(&metric::POOL_PEER_UP, &[("peer", name)], is_up);
             if !is_up {
+                let why: String =
+                    self.peer_monitor.tls_error(peer.id).map(|why| format!(": {why}")).unwrap_or_default();
                 subject.raise_for(
                     &condition::POOL_PEER_DOWN,
                     name,
-                    format!("glusterd on {name} does not answer"),
+                    format!("glusterd on {name} does not answer{why}"),
                 );
             }
         }

@@ -100,7 +100,11 @@ impl Glusterd {
 
     /// The destination and the local source address for a connection to the glusterd at `address`.
     pub(super) fn route(&self, address: IpAddr) -> Route {
-        Route { to: SocketAddr::new(address, self.settings.port), from: self.settings.bind }
+        Route {
+            to: SocketAddr::new(address, self.settings.port),
+            from: self.settings.bind,
+            tls: self.settings.tls.config(),
+        }
     }
 
     /// Sends a request to a server of the pool. A request to this server is handled directly.

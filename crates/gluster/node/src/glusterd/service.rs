@@ -15,7 +15,7 @@ use gluster_format::xdr::{Reader, Xdr};
 use super::peers::{self, SessionMac};
 use super::server::Glusterd;
 use super::{local_user, resolve};
-use gluster_rpc::{Connection, Outcome, ProgramTable, Service};
+use gluster_rpc::{Connection, Outcome, ProgramTable, Service, TlsConfig};
 
 /// The RPC programs that DUMP lists. The first three have upstream's names, and the fourth is the peer
 /// protocol.
@@ -120,6 +120,10 @@ impl ManagementService {
 
 impl Service for ManagementService {
     type Session = Session;
+
+    fn tls(&self) -> Option<Arc<TlsConfig>> {
+        self.0.settings.tls.config()
+    }
 
     fn connected(&self, _connection: &Connection<Session>) -> Session {
         Session::default()

@@ -10,6 +10,7 @@ use gluster_conf::store::FileKind;
 use gluster_format::volfile;
 use xxhash_rust::xxh64::xxh64;
 
+use super::management_tls::ManagementTls;
 use super::resolve;
 
 /// The directories, addresses and ports that `glusterd` uses.
@@ -29,6 +30,10 @@ pub struct Settings {
     pub port: u16,
     /// `base-port` and `max-port`: the inclusive range of brick ports.
     pub brick_ports: (u16, u16),
+    /// The `transport.socket.ssl-*` options.
+    pub tls_options: Vec<(String, String)>,
+    /// Whether `glusterd` uses TLS, with those options.
+    pub tls: ManagementTls,
     /// The options that Lockstep does not support.
     pub findings: Vec<Finding>,
 }
@@ -43,6 +48,8 @@ impl Default for Settings {
             bind: None,
             port: 24007,
             brick_ports: (49152, 60999),
+            tls_options: Vec::new(),
+            tls: ManagementTls::default(),
             findings: Vec::new(),
         }
     }
@@ -89,6 +96,9 @@ impl Settings {
                 self.bind = found.next().map(|address| address.ip());
             }
             _ => self.findings.extend(Finding::of(FileKind::Daemon, key, value)),
+        }
+        if key.starts_with(gluster_rpc::TLS_OPTION_PREFIX) {
+            self.tls_options.push((key.to_owned(), value.to_owned()));
         }
         if self.brick_ports.0 > self.brick_ports.1 {
             bail!("base-port {} is beyond max-port {}", self.brick_ports.0, self.brick_ports.1);

@@ -33,6 +33,11 @@ pub static TABLE: Table<Setting> = Table::new(&[
     Row::implemented("server-port=PORT", "Port of the servers' glusterd (default 24007)", |value| {
         own(Setting::Port(value.parse().map_err(|_| "a port")?))
     }),
+    Row::implemented(
+        "secure-mgmt[=yes|no]",
+        "Use TLS with glusterd (default: if /var/lib/glusterd/secure-access exists)",
+        |value| own(Setting::SecureManagement(switch(value)?)),
+    ),
     Row::implemented("transport=tcp", "The only transport", |value| match value {
         "tcp" | "socket" | "" => Ok(None),
         _ => Err(Fault::Unsupported(Degraded, "the only transport is tcp".to_owned())),

@@ -3,10 +3,12 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 use gluster_format::xdr::{Bytes, Reader, Xdr};
 use socket2::{Domain, Socket, Type};
+use tls::{Context, Stream};
 use uuid::Uuid;
 
 use super::auth::random;
@@ -14,6 +16,7 @@ use super::{
     HELLO, Invitation, InvitationReply, JOIN, PROGRAM, PeerReply, PeerRequest, REJOIN, REQUEST, RejoinReply,
     RejoinRequest, Secret, SessionMac,
 };
+use gluster_rpc::TlsConfig;
 use gluster_rpc::client::{self, protocol_error};
 
 /// How long a reachable server may take to accept a connection.
@@ -26,28 +29,31 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
 pub const PRIVILEGED_PORTS: Range<u16> = 665..1024;
 
 /// The two ends of a connection to another server.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Debug)]
 pub struct Route {
     /// The other server's address and management port.
     pub to: SocketAddr,
     /// This server's bind address, if configured. Peers know the server by that address, so it is also the
     /// source address.
     pub from: Option<IpAddr>,
+    /// `None` for clear text.
+    pub tls: Option<Arc<TlsConfig>>,
 }
 
 /// An authenticated connection to another server of the pool. It carries one call at a time.
 pub struct PeerConnection {
-    stream: TcpStream,
+    stream: Stream,
     mac: SessionMac,
     xid: u32,
 }
 
-fn connect(route: Route) -> io::Result<TcpStream> {
-    connect_from(route, 0)
+fn connect(route: Route) -> io::Result<Stream> {
+    connect_from(&route, 0)
 }
 
 /// Connects from the source port `port`, or from any port if it is 0.
-fn connect_from(route: Route, port: u16) -> io::Result<TcpStream> {
+fn connect_from(route: &Route, port: u16) -> io::Result<Stream> {
+    let context: Option<Arc<Context>> = route.tls.as_deref().map(TlsConfig::context).transpose()?;
     let socket = Socket::new(Domain::for_address(route.to), Type::STREAM, None)?;
     let own: Option<IpAddr> = route.from.filter(|own| own.is_ipv4() == route.to.is_ipv4());
     if own.is_some() || port != 0 {
@@ -60,11 +66,11 @@ fn connect_from(route: Route, port: u16) -> io::Result<TcpStream> {
     stream.set_nodelay(true)?;
     stream.set_read_timeout(Some(REPLY_TIMEOUT))?;
     stream.set_write_timeout(Some(REPLY_TIMEOUT))?;
-    Ok(stream)
+    Stream::new(stream, context.as_ref())
 }
 
 /// Makes one call, whose arguments and results are sequences of byte strings.
-fn exchange(stream: &mut TcpStream, xid: u32, procedure: u32, parts: &[&[u8]]) -> io::Result<Vec<Vec<u8>>> {
+fn exchange(stream: &mut Stream, xid: u32, procedure: u32, parts: &[&[u8]]) -> io::Result<Vec<Vec<u8>>> {
     let (program, version) = PROGRAM;
     let mut arguments = Vec::new();
     write_parts(parts, &mut arguments);
@@ -161,7 +167,7 @@ pub fn send_rejoin_request(route: Route, request: &RejoinRequest) -> io::Result<
     let is_taken = |error: &io::Error| {
         matches!(error.kind(), io::ErrorKind::AddrInUse | io::ErrorKind::AddrNotAvailable)
     };
-    let mut attempts = PRIVILEGED_PORTS.map(|port| connect_from(route, port));
+    let mut attempts = PRIVILEGED_PORTS.map(|port| connect_from(&route, port));
     let mut stream =
         attempts.find(|attempt| !attempt.as_ref().is_err_and(is_taken)).ok_or(io::ErrorKind::AddrInUse)??;
     let answer = exchange(&mut stream, 1, REJOIN, &[&serde_json::to_vec(request)?])?;

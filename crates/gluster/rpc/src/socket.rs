@@ -1,0 +1,175 @@
+//! A connected socket that never blocks, with or without TLS.
+
+use std::cell::RefCell;
+use std::io::{self, ErrorKind, IoSlice, Write};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::sync::Mutex;
+
+use rustix::io::Errno;
+use rustix::net::{RecvFlags, SendAncillaryBuffer, SendFlags, Shutdown};
+use tls::Session;
+
+use crate::lock;
+
+/// The most ciphertext that one system call moves. It should still be in the processor's cache when it is used.
+const TLS_BATCH_BYTES: usize = 256 << 10;
+
+/// The largest TLS record, none of which can be decrypted until all of it has arrived.
+const TLS_RECORD_BYTES: usize = 17 << 10;
+
+thread_local! {
+    static CIPHERTEXT: RefCell<Vec<u8>> = RefCell::new(vec![0; TLS_BATCH_BYTES]);
+}
+
+/// How much of a socket's input one read has taken.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Progress {
+    /// There was none.
+    Nothing,
+    /// All that had arrived.
+    All,
+    /// More may be waiting.
+    Part,
+}
+
+/// A stream socket for [`crate::Inbox`] and [`crate::Outbox`]. One thread may receive while another sends.
+#[derive(Debug)]
+pub struct Socket {
+    descriptor: OwnedFd,
+    session: Option<Box<Mutex<Session>>>,
+}
+
+impl AsFd for Socket {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.descriptor.as_fd()
+    }
+}
+
+impl Socket {
+    pub(crate) fn new(descriptor: OwnedFd, session: Option<Session>) -> Self {
+        Self { descriptor, session: session.map(|session| Box::new(Mutex::new(session))) }
+    }
+
+    /// Continues a blocking connection. The inbox holds what was received on it but not read.
+    pub fn from_stream(stream: tls::Stream) -> (Self, crate::Inbox) {
+        let (socket, session, unread) = stream.into_parts();
+        (Self::new(socket.into(), session), crate::Inbox::holding(unread))
+    }
+
+    /// The common name in the peer's verified certificate. `None` without TLS.
+    pub fn peer_name(&self) -> Option<String> {
+        lock(self.session.as_ref()?).peer_name()
+    }
+
+    pub const fn is_encrypted(&self) -> bool {
+        self.session.is_some()
+    }
+
+    /// Ends the connection in both directions.
+    pub fn shutdown(&self) {
+        let _ = rustix::net::shutdown(self, Shutdown::Both);
+    }
+
+    /// Sends a TLS alert outside any session, if the socket takes it. The connection is about to be closed.
+    pub(crate) fn send_alert(&self, alert: &[u8]) {
+        let _ = Wire(self.as_fd()).write(alert);
+    }
+
+    /// Reads once, and appends about `wanted` bytes at most to `bytes`.
+    pub(crate) fn receive(&self, bytes: &mut Vec<u8>, wanted: usize) -> io::Result<Progress> {
+        let Some(session) = &self.session else {
+            bytes.reserve(wanted);
+            let read =
+                rustix::net::recv(self, &mut bytes.spare_capacity_mut()[..wanted], RecvFlags::DONTWAIT);
+            let (length, progress) = interpret(read.map(|((filled, _), _)| filled.len()), wanted)?;
+            // SAFETY: the kernel has initialized `length` bytes of the spare capacity.
+            unsafe { bytes.set_len(bytes.len() + length) };
+            return Ok(progress);
+        };
+        // A read can also complete the TLS record that the previous one began.
+        bytes.reserve(wanted + 2 * TLS_RECORD_BYTES);
+        CIPHERTEXT.with_borrow_mut(|ciphertext| {
+            let room: usize = (wanted + TLS_RECORD_BYTES).min(TLS_BATCH_BYTES);
+            let read = rustix::net::recv(self, &mut ciphertext[..room], RecvFlags::DONTWAIT);
+            let (length, progress) = interpret(read.map(|(length, _)| length), room)?;
+            self.decrypt(&mut lock(session), &ciphertext[..length], bytes).map(|()| progress)
+        })
+    }
+
+    fn decrypt(&self, session: &mut Session, ciphertext: &[u8], bytes: &mut Vec<u8>) -> io::Result<()> {
+        let was_handshaking: bool = session.is_handshaking();
+        let decrypted: Result<(), tls::Error> = session.decrypt(ciphertext, bytes);
+        if matches!(decrypted, Err(tls::Error::PeerInClear)) {
+            self.send_alert(&Session::MISMATCH_ALERT);
+        } else if was_handshaking || decrypted.is_err() {
+            // A failure to send also fails the next read.
+            let _ = session.send(&mut Wire(self.as_fd()));
+        }
+        Ok(decrypted?)
+    }
+
+    /// Sends as much of `parts` as the socket takes. Returns that length, and whether some of it still waits as
+    /// ciphertext, which the next call sends first.
+    pub(crate) fn send<const N: usize>(&self, parts: [&[u8]; N]) -> io::Result<(usize, bool)> {
+        let mut wire: Wire<'_> = Wire(self.as_fd());
+        let Some(session) = &self.session else {
+            return Ok((unless_full(wire.write_vectored(&parts.map(IoSlice::new)))?.unwrap_or(0), false));
+        };
+        let (mut rest, mut taken): ([&[u8]; N], usize) = (parts, 0);
+        loop {
+            // Locking for each batch lets the receiving thread take turns.
+            let mut session = lock(session);
+            if unless_full(session.send(&mut wire))?.is_none() {
+                return Ok((taken, true));
+            }
+            let mut room: usize = TLS_BATCH_BYTES;
+            let batch: [IoSlice<'_>; N] = rest.each_mut().map(|part| {
+                let (now, later) = part.split_at(part.len().min(room));
+                (*part, room) = (later, room - now.len());
+                IoSlice::new(now)
+            });
+            if room == TLS_BATCH_BYTES {
+                return Ok((taken, false));
+            }
+            session.encrypt(&batch)?;
+            taken += TLS_BATCH_BYTES - room;
+        }
+    }
+}
+
+/// The length and meaning of the result of a read into `room` bytes.
+fn interpret(read: Result<usize, Errno>, room: usize) -> io::Result<(usize, Progress)> {
+    match read {
+        Ok(0) => Err(io::Error::new(ErrorKind::UnexpectedEof, "the other side has closed the connection")),
+        Ok(length) => Ok((length, if length < room { Progress::All } else { Progress::Part })),
+        Err(Errno::AGAIN) => Ok((0, Progress::Nothing)),
+        Err(Errno::INTR) => Ok((0, Progress::Part)),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Turns the error of a full socket into `None`.
+fn unless_full<T>(sent: io::Result<T>) -> io::Result<Option<T>> {
+    match sent {
+        Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(None),
+        sent => sent.map(Some),
+    }
+}
+
+/// Writes to a socket without blocking, and without SIGPIPE.
+struct Wire<'a>(BorrowedFd<'a>);
+
+impl Write for Wire<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.write_vectored(&[IoSlice::new(bytes)])
+    }
+
+    fn write_vectored(&mut self, parts: &[IoSlice<'_>]) -> io::Result<usize> {
+        let flags: SendFlags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
+        Ok(rustix::net::sendmsg(self.0, parts, &mut SendAncillaryBuffer::default(), flags)?)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
