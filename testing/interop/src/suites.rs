@@ -10,6 +10,7 @@ mod gfs2_tools;
 mod gluster_client;
 pub mod gluster_servers;
 mod gluster_tests;
+mod gluster_tls;
 mod locks;
 mod nbd;
 pub mod release;
@@ -49,6 +50,11 @@ pub const SUITES: &[Suite] = &[
         name: "gluster-client",
         against: "the GlusterFS 10.3 client, compared with Lockstep's on the servers of both",
         run: gluster_client::run,
+    },
+    Suite {
+        name: "gluster-tls",
+        against: "GlusterFS's clients and servers with TLS, and certificates that OpenSSL makes",
+        run: gluster_tls::run,
     },
     Suite {
         name: "gluster-tests",
