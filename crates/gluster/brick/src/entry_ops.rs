@@ -20,6 +20,10 @@ use crate::{Brick, Call};
 /// The xdata key that requests a file's link count from before the operation.
 const LINK_COUNT: &str = "get-link-count";
 
+/// The xdata key with which a LOOKUP by gfid also finds a file that is unlinked but still open. Clients keep the
+/// shards of such a file (`GF_UNLINKED_LOOKUP`).
+const UNLINKED_LOOKUP: &str = "unlinked-lookup";
+
 /// The `st_nlink` of a file with one name. The second link is its gfid handle.
 pub const LINKS_OF_ONE_NAME: u64 = 2;
 
@@ -40,7 +44,10 @@ impl Brick {
         let is_itself = *request.name == *b".";
         if request.name.is_empty() || is_itself {
             let gfid = if is_itself { request.parent } else { request.gfid };
-            let found = self.inode(&gfid);
+            let found = self.inode(&gfid).or_else(|errno| {
+                let is_requested: bool = request.xdata.contains(UNLINKED_LOOKUP);
+                is_requested.then(|| self.open_inodes.any_object(&gfid)).flatten().ok_or(errno)
+            });
             let object = found.map_err(|errno| if errno == Errno::STALE { Errno::NOENT } else { errno })?;
             let stat = object.stat()?;
             let times = self.times(&object)?;

@@ -16,15 +16,11 @@ impl Reserve {
     /// Parses `10%`, `10` or `5GB`. A plain number below 100 is a percentage
     /// (`gf_string2percent_or_bytesize`).
     fn parse(text: &str) -> Option<Self> {
-        let digits = text.trim_end_matches(|letter: char| !letter.is_ascii_digit());
-        let number: f64 = digits.trim().parse().ok()?;
-        match &*text[digits.len()..].trim().to_ascii_uppercase() {
+        let (number, unit): (f64, String) = number_and_unit(text)?;
+        match &*unit {
             "%" => Some(Self::Percent(number)),
             "" if number < 100.0 => Some(Self::Percent(number)),
-            unit => {
-                let power = ["", "KB", "MB", "GB", "TB", "PB"].iter().position(|known| *known == unit)?;
-                Some(Self::Bytes((number * 1024_f64.powi(power as i32)) as u64))
-            }
+            _ => parse_size(text).map(Self::Bytes),
         }
     }
 
@@ -35,6 +31,19 @@ impl Reserve {
             Self::Bytes(bytes) => bytes,
         }
     }
+}
+
+fn number_and_unit(text: &str) -> Option<(f64, String)> {
+    let digits: &str = text.trim_end_matches(|letter: char| !letter.is_ascii_digit());
+    Some((digits.trim().parse().ok()?, text[digits.len()..].trim().to_ascii_uppercase()))
+}
+
+/// Parses a size such as `4096` or `64MB` (`gf_string2bytesize_range`).
+pub(crate) fn parse_size(text: &str) -> Option<u64> {
+    let (number, unit): (f64, String) = number_and_unit(text)?;
+    let prefix: &str = unit.strip_suffix('B').unwrap_or(&unit);
+    let power: usize = ["", "K", "M", "G", "T", "P"].iter().position(|known| *known == prefix)?;
+    Some((number * 1024_f64.powi(power as i32)) as u64)
 }
 
 /// The DHT options that control how names are spread over subvolumes.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use gluster_format::volfile::{self, Volume};
 
 use crate::hash::NameHash;
+use crate::shard::{self, ShardOptions};
 
 /// Type prefixes of translators that do not affect data placement, and are skipped wherever they appear.
 /// `snapview-client` only adds a snapshot directory from its second subvolume.
@@ -28,6 +29,8 @@ pub struct Graph {
     /// The `cluster/distribute` translator; empty if the volfile has none.
     pub distribute: Volume,
     pub(crate) hash: Arc<NameHash>,
+    /// The options of `features/shard`, if the volume is sharded.
+    pub(crate) shard: Option<ShardOptions>,
 }
 
 /// A child of DHT: a replica set or a single brick.
@@ -46,6 +49,8 @@ pub struct Subvolume {
     pub has_strict_locks: bool,
     /// The `cluster/replicate` translator; empty for a single brick.
     pub replicate: Volume,
+    /// The xattrs that the layer above DHT needs from every LOOKUP and READDIRP.
+    pub(crate) requested_xattrs: &'static [&'static str],
 }
 
 /// Why this client cannot use a volfile.
@@ -128,9 +133,13 @@ impl Graph {
     /// # Errors
     /// If the volfile uses an unsupported translator or option.
     pub fn of(translators: &[Volume]) -> Result<Self, Unsupported> {
-        let top =
+        let mut top =
             Node::last(translators).ok_or_else(|| Unsupported::Below("volume".to_owned()))?.effective()?;
         let mut graph = Self::default();
+        if top.volume.kind == "features/shard" && top.volume.subvolumes.len() == 1 {
+            graph.shard = Some(ShardOptions::new(top.volume).map_err(Unsupported::Option)?);
+            top = top.children()?[0].effective()?;
+        }
         if DISTRIBUTING.contains(&&*top.volume.kind) || top.is_pass_through() {
             graph.hash =
                 Arc::new(NameHash::new(top.volume).map_err(|invalid| Unsupported::Option(invalid.option))?);
@@ -139,7 +148,15 @@ impl Graph {
         } else {
             graph.add(top)?;
         }
+        if graph.is_sharded() {
+            graph.subvolumes.iter_mut().for_each(|subvolume| subvolume.requested_xattrs = &shard::XATTRS);
+        }
         Ok(graph)
+    }
+
+    /// Whether the volfile has `features/shard`.
+    pub const fn is_sharded(&self) -> bool {
+        self.shard.is_some()
     }
 
     fn add(&mut self, named: Node<'_>) -> Result<(), Unsupported> {
@@ -247,6 +264,17 @@ mod tests {
         ] {
             assert_eq!(read(&["w features/worm subvolumes b", above]).unwrap_err(), worm);
         }
+    }
+
+    #[test]
+    fn sharding_is_accepted_only_above_distribution() {
+        let dht = "dht cluster/distribute subvolumes a b";
+        assert!(read(&[dht, "s features/shard subvolumes dht"]).unwrap().is_sharded());
+        assert!(!read(&[dht]).unwrap().is_sharded());
+        let refused = read(&[dht, "s features/shard option shard-block-size 0 subvolumes dht"]);
+        assert_eq!(refused.unwrap_err(), Unsupported::Option("shard-block-size"));
+        let below = read(&["s features/shard subvolumes b", "dht cluster/distribute subvolumes a s"]);
+        assert_eq!(below.unwrap_err(), Unsupported::Kind { kind: "features/shard".into(), name: "s".into() });
     }
 
     #[test]

@@ -8,6 +8,11 @@ use gluster_format::fop::{ANONYMOUS_FD, LockRange};
 use crate::connection_snapshot::ConnectionSnapshot;
 use crate::inode::Inode;
 
+pub(crate) const O_TRUNC: u32 = 0o1000;
+pub(crate) const O_APPEND: u32 = 0o2000;
+/// The open flag `O_DSYNC`, which `O_SYNC` includes.
+pub(crate) const O_DSYNC: u32 = 0o10_000;
+
 /// The bricks' descriptors for an open file, by replica index. `ANONYMOUS_FD` marks a brick where it is not
 /// open.
 #[derive(Clone, Debug)]
@@ -68,8 +73,8 @@ impl Index<usize> for Fds {
 #[derive(Debug)]
 pub struct Handle {
     pub inode: Arc<Inode>,
-    /// The flags passed to open(2).
-    pub flags: u32,
+    /// The flags with which the file is open on the bricks.
+    pub(crate) flags: u32,
     opened: Mutex<HandleState>,
     /// Serializes reopening the file on reconnected bricks.
     pub(crate) reopen_lock: futures_util::lock::Mutex<()>,
@@ -85,6 +90,8 @@ struct HandleState {
     /// A lock could not be reacquired after a brick was disconnected.
     has_lost_locks: bool,
     is_closed: bool,
+    /// The flags of open(2) that a layer above DHT implements, and the bricks must not see.
+    withheld_flags: u32,
 }
 
 impl Handle {
@@ -95,6 +102,7 @@ impl Handle {
             locks: Vec::new(),
             has_lost_locks: false,
             is_closed: false,
+            withheld_flags: 0,
         };
         let handle = Arc::new(Self { inode, flags, opened: opened.into(), reopen_lock: ().into() });
         handle.inode.register_handle(&handle);
@@ -107,8 +115,18 @@ impl Handle {
         let handle = Self::new(inode, self.flags, fds, connected);
         let old = self.opened();
         (handle.opened().locks, handle.opened().has_lost_locks) = (old.locks.clone(), old.has_lost_locks);
+        handle.withhold_flags(old.withheld_flags);
         drop(old);
         handle
+    }
+
+    /// The flags passed to open(2).
+    pub fn open_flags(&self) -> u32 {
+        self.flags | self.opened().withheld_flags
+    }
+
+    pub(crate) fn withhold_flags(&self, flags: u32) {
+        self.opened().withheld_flags = flags;
     }
 
     fn opened(&self) -> MutexGuard<'_, HandleState> {

@@ -2,14 +2,15 @@
 
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::{AcqRel, Acquire};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
 use gluster_format::Gfid;
 use rustc_hash::FxHashMap;
 
 use crate::handle::{Fds, Handle};
 use crate::layout::Layout;
-use crate::replicate::{EagerLock, Readable};
+use crate::replicate::{EagerLock, Readable, RequestedXattrs};
+use crate::shard::FileState;
 
 /// The file type `S_IFDIR`. `FILE` and `SYMBOLIC_LINK` are `S_IFREG` and `S_IFLNK`.
 pub(crate) const DIRECTORY: u32 = 0o040_000;
@@ -32,6 +33,8 @@ pub struct Inode {
     is_unlinked: AtomicBool,
     /// This client's open files on the inode.
     handles: Mutex<Vec<Weak<Handle>>>,
+    /// The sharding layer's state, which a graph switch carries over.
+    pub(crate) shard: OnceLock<Arc<FileState>>,
 }
 
 /// The mutable per-inode state of DHT and AFR (upstream's inode context).
@@ -48,6 +51,8 @@ struct InodeCtx {
     readable: Vec<(usize, Readable)>,
     /// The eager lock on each subvolume. A file under migration is written on two.
     eager_locks: Vec<(usize, Arc<EagerLock>)>,
+    /// From the last lookup, for the layer above DHT.
+    requested_xattrs: RequestedXattrs,
 }
 
 impl Inode {
@@ -62,9 +67,11 @@ impl Inode {
     /// If this client has unlinked the inode but still has it open, returns the brick descriptors of one of
     /// its open files. The inode can then be reached only through those.
     pub(crate) fn unlinked_fds(&self) -> Option<Fds> {
-        if !self.is_unlinked() {
-            return None;
-        }
+        self.is_unlinked().then(|| self.open_fds())?
+    }
+
+    /// The brick descriptors of one of this client's open files, unless all of those use anonymous ones.
+    pub(crate) fn open_fds(&self) -> Option<Fds> {
         self.handles().into_iter().map(|handle| handle.fds()).find(Fds::is_open)
     }
 
@@ -133,6 +140,15 @@ impl Inode {
         known.extend(readable.map(|readable| (subvolume, readable)));
     }
 
+    /// The requested xattrs as the last lookup found them. Call it before the next `await` after the lookup.
+    pub(crate) fn requested_xattrs(&self) -> RequestedXattrs {
+        self.ctx().requested_xattrs.clone()
+    }
+
+    pub(crate) fn set_requested_xattrs(&self, found: &RequestedXattrs) {
+        self.ctx().requested_xattrs.clone_from(found);
+    }
+
     pub(crate) fn eager_lock(&self, subvolume: usize) -> Arc<EagerLock> {
         let all = &mut self.ctx().eager_locks;
         if let Some((_, eager_lock)) = all.iter().find(|(at, _)| *at == subvolume) {
@@ -175,6 +191,9 @@ impl InodeTable {
         let adopted = self.get_or_insert(inode.gfid, inode.kind, subvolume);
         adopted.is_unlinked.fetch_or(inode.is_unlinked.load(Acquire), AcqRel);
         adopted.ctx().name = inode.name();
+        if let Some(state) = inode.shard.get() {
+            adopted.shard.get_or_init(|| Arc::clone(state));
+        }
         adopted
     }
 
@@ -196,6 +215,7 @@ impl InodeTable {
             ctx,
             is_unlinked: AtomicBool::new(false),
             handles: Mutex::default(),
+            shard: OnceLock::new(),
         });
         all.insert(gfid, Arc::downgrade(&inode));
         inode

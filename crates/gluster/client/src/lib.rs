@@ -1,6 +1,8 @@
-//! The client side of a GlusterFS volume: distribution (DHT), replication (AFR), self-heal and rebalance.
+//! The client side of a GlusterFS volume: sharding, distribution (DHT), replication (AFR), self-heal and
+//! rebalance.
 //!
-//! A [`Volume`] hashes names to subvolumes (upstream's `cluster/distribute`). Each subvolume is a replica set
+//! A mount calls a [`FileSystem`], which splits large files into shards if the volume is sharded. Below it, a
+//! [`Volume`] hashes names to subvolumes (upstream's `cluster/distribute`). Each subvolume is a replica set
 //! of one or more bricks (`cluster/replicate`). Operations are `async` functions. The crate does no I/O
 //! itself: RPC, time, randomness and task spawning come from a [`Transport`], which the mount and the
 //! simulation implement.
@@ -14,6 +16,7 @@ mod brick_set;
 mod connection_snapshot;
 mod dht_options;
 mod errno;
+mod file_system;
 mod graph;
 mod handle;
 mod hash;
@@ -22,16 +25,20 @@ mod layout;
 mod quorum;
 mod replicate;
 mod session;
+mod shard;
+mod spawner;
 mod transport;
 mod volume;
 
 pub use errno::Errno;
+pub use file_system::FileSystem;
 pub use graph::{Graph, Unsupported};
 pub use handle::Handle;
 pub use inode::Inode;
 pub use quorum::Quorum;
 pub use replicate::{CrawlStats, HealEntry, HealStatus, Resolution, ResolveError};
 pub use session::{CachedDirEntry, CompoundPurpose, InFlightCall, LeaseCoverage, LogicalTime, Session};
+pub use spawner::{BackgroundTasks, Spawner};
 pub use transport::{RawReply, Task, Transport};
 pub use volume::rebalance::{RebalancePlan, RebalanceProgress};
 pub use volume::{

@@ -17,6 +17,7 @@ mod read_child;
 mod readable;
 mod reading;
 mod replies;
+mod requested_xattrs;
 mod transaction;
 
 use std::sync::{Arc, Weak};
@@ -39,6 +40,7 @@ pub(crate) use lock::{HeldLocks, Lock, METADATA_START};
 pub(crate) use lookup::{Loc, LookupResult, is_link};
 pub(crate) use readable::Readable;
 pub(crate) use replies::Replies;
+pub(crate) use requested_xattrs::RequestedXattrs;
 pub(crate) use transaction::Transaction;
 
 /// The xattr that marks a transaction in progress (`AFR_DIRTY`). It stays set if the client dies during the
@@ -73,8 +75,10 @@ pub(crate) struct Replicate {
     self_heal: heal::SelfHeal,
     read_policy: read_child::ReadPolicy,
     transport: Arc<dyn Transport>,
-    /// The xattrs that every LOOKUP requests: AFR's changelogs and DHT's records.
+    /// The xattrs that every LOOKUP requests: AFR's changelogs, DHT's records and `requested_xattrs`.
     lookup_xdata: Dict<'static>,
+    /// The xattrs that the layer above DHT needs.
+    pub requested_xattrs: &'static [&'static str],
 }
 
 /// One brick of a replica set.
@@ -111,6 +115,9 @@ impl Replicate {
         for (key, size) in [(LAYOUT, 16), (MDS, 4), (LINK, 256), (VOLUME_COMMIT, 4), (RENAME, 1024)] {
             lookup_xdata.push(key.as_bytes(), Value::Uint(size));
         }
+        for key in subvolume.requested_xattrs {
+            lookup_xdata.push(key.as_bytes(), Value::Uint(0));
+        }
         Self {
             index,
             name: subvolume.name.clone(),
@@ -128,6 +135,7 @@ impl Replicate {
             read_policy: read_child::ReadPolicy::new(options, subvolume.bricks.len(), &*transport),
             transport,
             lookup_xdata,
+            requested_xattrs: subvolume.requested_xattrs,
         }
     }
 

@@ -11,6 +11,7 @@ mod file_io;
 mod graph_switch;
 mod healing;
 mod health;
+mod layering;
 mod layouts;
 mod link_files;
 mod listing;
@@ -49,10 +50,15 @@ use crate::replicate::{Loc, LookupResult, Replicate};
 use crate::transport::Transport;
 
 pub use attributes::SetAttributes;
+pub(crate) use entry_ops::create_or_open;
 pub use file_io::{Allocation, ReadBytes};
+pub(crate) use file_io::{DataChange, DataTarget};
 pub use healing::BrickPosition;
+pub(crate) use layering::{Expected, FileLock, Inspection, Presence};
 pub use listing::{DirEntry, DirStream};
+pub(crate) use reopen::CREATION_FLAGS;
 pub use split_brain::FileName;
+pub(crate) use subvolume_inode::{internal_xdata, optional};
 
 /// The `MDATA_*` bit that makes an operation update the inode's ctime. `MTIME` and `ATIME` are its siblings.
 pub(crate) const CTIME: u32 = 1;
@@ -125,6 +131,7 @@ impl Volume {
     fn register_inode(&self, at: usize, found: &LookupResult) -> Arc<Inode> {
         let inode = self.inodes.get_or_insert(found.attributes.gfid, found.attributes.mode, at);
         inode.set_readable(at, Some(found.readable));
+        inode.set_requested_xattrs(&found.requested);
         inode
     }
 

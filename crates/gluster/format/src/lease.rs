@@ -32,9 +32,14 @@ pub const KERNEL_CACHE_MAX: Duration = Duration::from_secs(1);
 /// The lowest descriptor number that a client may choose itself, for a deferred OPEN.
 pub const FIRST_CHOSEN_FD: i64 = 1 << 32;
 
-/// Whether [`Facts::xattrs`] includes the xattr of this name. It includes those of AFR and DHT.
+/// The prefix of the xattrs that hold a sharded file's block size and file size.
+pub const SHARD_XATTR_PREFIX: &str = "trusted.glusterfs.shard.";
+
+/// Whether [`Facts::xattrs`] includes the xattr of this name. It includes those of AFR, DHT and sharding.
 pub fn is_in_facts(xattr: &[u8]) -> bool {
-    xattr.starts_with(b"trusted.afr.") || xattr.starts_with(b"trusted.glusterfs.dht")
+    ["trusted.afr.", "trusted.glusterfs.dht", SHARD_XATTR_PREFIX]
+        .iter()
+        .any(|it| xattr.starts_with(it.as_bytes()))
 }
 
 structures! {

@@ -22,7 +22,7 @@ use std::time::{Duration, Instant};
 use async_lock::{RwLock, RwLockReadGuard};
 use fuse::abi::{InitFlags, OpenOut};
 use fuse::{Answer, Call, Errno, Operation, Request, Server};
-use gluster_client::{DirStream, Handle, Inode, Volume};
+use gluster_client::{DirStream, FileSystem, Handle, Inode};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 use supervisor::mount::Traffic;
@@ -69,7 +69,7 @@ pub struct Options {
 /// An open file or directory, and the translator graph in which it was opened, which may have been replaced
 /// since.
 struct Open<T> {
-    volume: Arc<Volume>,
+    volume: Arc<FileSystem>,
     handle: T,
 }
 
@@ -80,7 +80,7 @@ struct Open<T> {
 pub struct Handler {
     /// The current graph. Requests on inodes hold the read lock, which delays a graph switch; open files
     /// refer to their own graph.
-    current: RwLock<Arc<Volume>>,
+    current: RwLock<Arc<FileSystem>>,
     is_distributed: AtomicBool,
     hold: Hold,
     connections: Arc<BrickConnections>,
@@ -118,7 +118,7 @@ impl Handler {
     /// that takes over a running mount passes `None`, and the root is restored from `store`.
     pub fn new(
         connections: &Arc<BrickConnections>,
-        volume: Arc<Volume>,
+        volume: Arc<FileSystem>,
         root: Option<Arc<Inode>>,
         options: Options,
         server: &Server,
@@ -156,12 +156,12 @@ impl Handler {
         })
     }
 
-    async fn volume(&self) -> RwLockReadGuard<'_, Arc<Volume>> {
+    async fn volume(&self) -> RwLockReadGuard<'_, Arc<FileSystem>> {
         self.current.read().await
     }
 
     /// Switches to a new graph, and carries over the inodes and files that the kernel has open.
-    pub async fn switch_graph(&self, volume: &Arc<Volume>) {
+    pub async fn switch_graph(&self, volume: &Arc<FileSystem>) {
         let mut current = self.current.write().await;
         let before = std::mem::replace(&mut *current, Arc::clone(volume));
         self.is_distributed.store(volume.is_distributed(), Relaxed);
@@ -206,7 +206,7 @@ impl Handler {
         groups
     }
 
-    async fn inode(&self, volume: &Volume, node: u64) -> Result<Arc<Inode>, Errno> {
+    async fn inode(&self, volume: &FileSystem, node: u64) -> Result<Arc<Inode>, Errno> {
         self.nodes.get(node, async |gfid| Box::pin(volume.resolve(gfid)).await.map_err(to_fuse_errno)).await
     }
 

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::task::Poll;
 
 use fuse::Server;
+use gluster_client::BackgroundTasks;
 
 use crate::handler::Handler;
 use crate::identity;
@@ -21,12 +22,19 @@ struct Requests {
     device: OwnedFd,
     server: Mutex<Server>,
     handler: Arc<Handler>,
+    /// Started with the first request, because only a source can give the reactor a task that is not `Send`.
+    background: Mutex<Option<BackgroundTasks>>,
     reactor: Arc<Reactor>,
     ended: Sender<io::Result<()>>,
 }
 
 /// Serves a mount on the reactor, and blocks until it is unmounted.
-pub fn serve(server: Server, handler: Arc<Handler>, reactor: &Arc<Reactor>) -> io::Result<()> {
+pub fn serve(
+    server: Server,
+    handler: Arc<Handler>,
+    background: BackgroundTasks,
+    reactor: &Arc<Reactor>,
+) -> io::Result<()> {
     server.stop_blocking()?;
     let device = server.descriptors().next().expect("a session has a descriptor").try_clone_to_owned()?;
     let (ended, end) = channel();
@@ -35,6 +43,7 @@ pub fn serve(server: Server, handler: Arc<Handler>, reactor: &Arc<Reactor>) -> i
         device,
         server: server.into(),
         handler,
+        background: Some(background).into(),
         reactor: Arc::clone(reactor),
         ended,
     }))?;
@@ -49,6 +58,9 @@ impl AsFd for Requests {
 
 impl Source for Requests {
     fn ready(self: Arc<Self>, start: Start<'_>) {
+        if let Some(background) = locked(&self.background).take() {
+            start(Box::pin(background.run()));
+        }
         let mut server = locked(&self.server);
         for _ in 0..BATCH_MAX {
             match server.try_next() {

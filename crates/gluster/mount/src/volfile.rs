@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use gluster_client::{self as client, Graph, Volume};
+use gluster_client::{self as client, FileSystem, Graph, Spawner, Volume};
 use gluster_conf::client_options;
 use gluster_format::volfile::{self, Volume as Translator};
 use mount_options::glusterfs::TranslatorOption;
@@ -192,6 +192,24 @@ impl Volfile {
         connections.set_volume(&volume);
         Ok((volume, bricks))
     }
+
+    /// Like [`Self::build`], with the layers that a mount has above DHT.
+    ///
+    /// # Errors
+    /// Also if the volume is sharded and the bricks confine this client to a subdirectory.
+    pub fn build_for_mount(
+        &self,
+        connections: &Arc<BrickConnections>,
+        spawner: &Spawner,
+    ) -> Result<(Arc<FileSystem>, Vec<usize>), DaemonError> {
+        if self.graph.is_sharded() && connections.subdirectory.get().is_some() {
+            let reason: &str =
+                "the bricks allow this client only a subdirectory, which does not contain /.shard";
+            return Err(Findings::refusal("features.shard", reason).into());
+        }
+        let (volume, bricks) = self.build(connections)?;
+        Ok((Arc::new(FileSystem::new(&self.graph, volume, spawner)), bricks))
+    }
 }
 
 /// Reads a volfile from disk and decodes it to text, whichever encoding it was saved in.
@@ -230,8 +248,8 @@ mod tests {
         assert_eq!(objection(PAIR), "");
         for (text, start) in [
             (
-                format!("{PAIR}volume s type features/shard subvolumes v-replicate-0 end-volume"),
-                "features.shard (features/shard)",
+                format!("{PAIR}volume s type features/cdc subvolumes v-replicate-0 end-volume"),
+                "network.compression (features/cdc)",
             ),
             (
                 format!("{PAIR}volume w type features/locks subvolumes v-replicate-0 end-volume"),

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_executor::block_on;
-use gluster_client::{Inode, Volume};
+use gluster_client::{FileSystem, Inode, Spawner};
 use gluster_format::rpc::Caller;
 use mount_options::Mistake;
 use observe::condition;
@@ -50,7 +50,8 @@ pub fn serve(request: &MountRequest) -> Result<(), DaemonError> {
     if request.cache_bytes > 0 {
         connections.enable_leases(request.cache_bytes);
     }
-    let (volume, subdirectory) = connect(&request.subdirectory, &volfile, &connections, &store)?;
+    let (spawner, background) = Spawner::new();
+    let (volume, subdirectory) = connect(&request.subdirectory, &volfile, &connections, &store, &spawner)?;
     let (server, root) = match store.session().map_err(DaemonError::Resume)? {
         Some(server) => (server, None),
         None => {
@@ -70,7 +71,7 @@ pub fn serve(request: &MountRequest) -> Result<(), DaemonError> {
         store.save_session(&server).map_err(DaemonError::Supervisor)?;
     }
     handler.set_findings(volfile.findings().clone());
-    let follower = VolfileFollower::new(request, &volfile, &handler, &connections, &store);
+    let follower = VolfileFollower::new(request, &volfile, &handler, &connections, &store, spawner);
     // Stay on hold unless this version can serve the newer volfile. The reasons appear in the status report.
     let _ = held_text.as_deref().map(|text| follower.apply(text));
     let registration = register_status(request, &handler, &connections);
@@ -86,8 +87,8 @@ pub fn serve(request: &MountRequest) -> Result<(), DaemonError> {
     }
     let directory = request.directory.clone();
     std::thread::spawn(move || unmount_on_signal(signals, &directory, &store));
-    let served =
-        crate::requests::serve(server, Arc::clone(&handler), &connections.reactor).map_err(DaemonError::Fuse);
+    let served = crate::requests::serve(server, Arc::clone(&handler), background, &connections.reactor)
+        .map_err(DaemonError::Fuse);
     drop(registration);
     block_on(handler.close_all());
     block_on(connections.flush_deferred());
@@ -129,11 +130,12 @@ fn connect<'a>(
     volfile: &Volfile,
     connections: &Arc<BrickConnections>,
     store: &HandoverStore,
-) -> Result<(Arc<Volume>, &'a str), DaemonError> {
+    spawner: &Spawner,
+) -> Result<(Arc<FileSystem>, &'a str), DaemonError> {
     let path: String =
         subdirectory.split('/').filter(|name| !name.is_empty()).flat_map(|name| ["/", name]).collect();
     if !store.is_confined() {
-        let (volume, _) = volfile.build(connections)?;
+        let (volume, _) = volfile.build_for_mount(connections, spawner)?;
         if path.is_empty() || store.is_successor || !connections.is_refused() {
             return Ok((volume, subdirectory));
         }
@@ -141,7 +143,7 @@ fn connect<'a>(
         store.save_confined().map_err(DaemonError::Supervisor)?;
     }
     let _ = connections.subdirectory.set(path);
-    Ok((volfile.build(connections)?.0, ""))
+    Ok((volfile.build_for_mount(connections, spawner)?.0, ""))
 }
 
 /// Fetches the volfile from the first server that provides it, or reads it from the source path.
@@ -162,7 +164,7 @@ fn fetch_volfile(request: &MountRequest) -> Result<String, DaemonError> {
 }
 
 /// Looks up the directory that becomes the mount's root.
-fn root(volume: &Volume, subdirectory: &str) -> Result<Arc<Inode>, RootError> {
+fn root(volume: &FileSystem, subdirectory: &str) -> Result<Arc<Inode>, RootError> {
     let caller = Caller::default();
     let (mut inode, _) = block_on(volume.root(&caller)).map_err(RootError::VolumeRoot)?;
     for name in subdirectory.split('/').filter(|name| !name.is_empty()) {

@@ -10,14 +10,11 @@ use super::{HeldLocks, Lock, Replicate, Replies, TransactionType};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
-use crate::handle::Fds;
+use crate::handle::{Fds, O_DSYNC};
 
 /// The xdata key of the internal FSYNC that precedes a post-op (upstream sends it too). No application waits
 /// for that FSYNC, so a lease session may defer it along with the post-op.
 pub(crate) const BEFORE_POST_OP: &str = "batch-fsync";
-
-/// The open flag `O_DSYNC`, which `O_SYNC` includes.
-const O_DSYNC: u32 = 0o10_000;
 
 /// An open data transaction on one file. It holds the whole-file lock and has set the dirty mark; concurrent
 /// writes share it.
@@ -127,6 +124,7 @@ impl Replicate {
         if let Some(errno) = replies.common_error() {
             return Err(errno);
         }
+        replies.fail_short_writes(payload.len());
         let progress = &mut *transaction.progress.lock().await;
         if progress.is_torn
             || self.blame_failed_bricks(transaction, progress, replies.succeeded()).await.is_err()

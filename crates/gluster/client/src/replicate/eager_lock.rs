@@ -122,7 +122,8 @@ impl Replicate {
         request: impl Fn(usize) -> Request<'r>,
     ) -> Result<Replies, Errno> {
         if self.bricks.len() == 1 {
-            let replies = self.call(self.all(), caller, payload, request).await;
+            let mut replies = self.call(self.all(), caller, payload, request).await;
+            replies.fail_short_writes(payload.len());
             return if replies.succeeded().is_empty() { Err(replies.error()) } else { Ok(replies) };
         }
         self.refuse_split_brain(inode).await?;

@@ -135,7 +135,21 @@ impl Replicate {
     /// Takes `locks` in order on all connected bricks, under a new lock owner. Fails unless a quorum grants
     /// each, because fewer bricks exclude no other client.
     pub async fn lock<'a>(&self, locks: Vec<Lock<'a>>) -> Result<HeldLocks<'a>, Errno> {
-        let (owner, connected) = (self.owner_for(locks.first()), self.snapshot_connections());
+        self.lock_as(self.owner_for(locks.first()), locks).await
+    }
+
+    /// Takes a lock whose holder may wait for a migration of the file, and which therefore must not delay the
+    /// migration's UNLINK: see [`Self::owner_for`].
+    pub async fn lock_without_delaying_unlink<'a>(&self, lock: Lock<'a>) -> Result<HeldLocks<'a>, Errno> {
+        self.lock_as(self.healer_caller(), vec![lock]).await
+    }
+
+    async fn lock_as<'a>(
+        &self,
+        owner: Caller<'static>,
+        locks: Vec<Lock<'a>>,
+    ) -> Result<HeldLocks<'a>, Errno> {
+        let connected: ConnectionSnapshot = self.snapshot_connections();
         let mut held =
             HeldLocks { owner, members: connected.still_connected(), connected, locks: Vec::new() };
         if !self.has_quorum(held.members) {
@@ -218,6 +232,15 @@ impl Replicate {
     /// Releases one lock and waits for the bricks' replies.
     pub async fn unlock_one(&self, owner: &Caller<'_>, bricks: BrickSet, lock: &Lock<'_>) {
         self.call(bricks, owner, &[], |member| lock.request(&LockStep::Unlock, member)).await;
+    }
+
+    /// Releases the locks in reverse order. Waits for the replies to those that were taken through an open
+    /// file, which may be closed next.
+    pub async fn unlock_before_close(&self, mut held: HeldLocks<'_>) {
+        while let Some((lock, members)) = held.locks.pop_if(|(lock, _)| matches!(lock, Lock::Open { .. })) {
+            self.unlock_one(&held.owner, members.intersection(held.connected.still_connected()), &lock).await;
+        }
+        self.unlock(held);
     }
 
     /// Releases the locks in reverse order, without waiting for replies.

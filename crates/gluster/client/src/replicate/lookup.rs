@@ -2,14 +2,15 @@
 
 use gluster_format::Gfid;
 use gluster_format::dict::Value;
-use gluster_format::fop::{Lookup, PrePost, Reply, Request, RmDir};
+use gluster_format::fop::{Attributes, FStat, Lookup, PrePost, Reply, Request, RmDir};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
 use super::readable::ReadableEpoch;
-use super::{DIRTY, Lock, Readable, Replicate, Replies, TransactionType};
+use super::{DIRTY, Lock, Readable, Replicate, Replies, RequestedXattrs, TransactionType};
 use crate::Errno;
 use crate::brick_set::BrickSet;
+use crate::handle::Fds;
 use crate::inode::{DIRECTORY, FILE, kind};
 use crate::layout::{HashRange, LAYOUT, LINK, MDS, RENAME, VOLUME_COMMIT};
 
@@ -41,6 +42,7 @@ pub(crate) struct LookupResult {
     /// The `linkto` xattr: the subvolume with the data if this is a link file, or the destination if the file
     /// is being migrated.
     pub link_to: Option<String>,
+    pub requested: RequestedXattrs,
 }
 
 impl LookupResult {
@@ -90,6 +92,21 @@ impl Replicate {
         }
         // The good copy is on a disconnected brick (`afr_attempt_readsubvol_set`).
         if self.quorum_count() > 0 && !found.is_from_all { Err(Errno::NOTCONN) } else { Ok(found) }
+    }
+
+    /// Like a lookup by gfid, but through descriptors, which still reach a file that has been unlinked.
+    pub async fn lookup_open(&self, gfid: Gfid, fds: &Fds) -> Result<LookupResult, Errno> {
+        let epoch: ReadableEpoch = self.readable_epoch();
+        let request =
+            |at: usize| Request::FStat(FStat { gfid, fd: fds[at], xdata: self.lookup_xdata.clone() });
+        let answers: Replies = self.call_quorum(&Caller::default(), request).await?;
+        let mut replies: LookupReplies<'_> = Vec::new();
+        for (at, answer) in answers.successes() {
+            let (Reply { result, errno, xdata, body }, _) = answer.decode::<Reply<'_, Attributes>>()?;
+            let body: PrePost = PrePost { pre: body.attributes, ..PrePost::default() };
+            replies.push((at, Reply { result, errno, xdata, body }));
+        }
+        if replies.is_empty() { Err(answers.error()) } else { self.combine_lookups(&replies, epoch) }
     }
 
     async fn lookup_and_reconcile(&self, caller: &Caller<'_>, place: Loc<'_>) -> Result<LookupResult, Errno> {
@@ -330,7 +347,16 @@ impl Replicate {
         );
         let Iatt { mode, uid, gid, .. } = reply.body.pre;
         let bytes = |key: &str| reply.xdata.get(key).and_then(Value::as_bytes);
+        let mut requested: RequestedXattrs = RequestedXattrs::default();
+        if !self.requested_xattrs.is_empty() && kind(mode) == FILE {
+            let is_source = |at: usize, other| readable.metadata.contains(at) || std::ptr::eq(other, reply);
+            let sources = replies.iter().filter(|(at, other)| is_source(*at, other));
+            let known: BrickSet = present.union(self.accused(replies, TransactionType::Metadata));
+            let sources = sources.map(|(at, reply)| (*at, &reply.xdata));
+            requested = RequestedXattrs::new(self.requested_xattrs, sources, known == self.all());
+        }
         Ok(LookupResult {
+            requested,
             attributes: Iatt { mode, uid, gid, ..contents.body.pre },
             readable,
             is_from_all: present == self.all(),

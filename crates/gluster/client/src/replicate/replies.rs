@@ -43,7 +43,7 @@ impl Replies {
     }
 
     /// The bricks that lack the name or inode (ENOENT or ESTALE).
-    pub(super) fn absent(&self) -> BrickSet {
+    pub fn absent(&self) -> BrickSet {
         self.failed_with(Errno::NOENT).union(self.failed_with(Errno::STALE))
     }
 
@@ -69,6 +69,16 @@ impl Replies {
             .iter_mut()
             .filter(|(replica, _)| members.contains(*replica))
             .for_each(|(_, reply)| *reply = Err(Errno::IO));
+    }
+
+    /// Turns the reply of each brick that has written fewer than `length` bytes into ENOSPC. A disk that fills
+    /// up during a write reports only the count.
+    pub(super) fn fail_short_writes(&mut self, length: usize) {
+        let is_short =
+            |reply: &RawReply| reply.decode::<i32>().is_ok_and(|(count, _)| (count as usize) < length);
+        for (_, reply) in self.all.iter_mut().filter(|(_, reply)| reply.as_ref().is_ok_and(is_short)) {
+            *reply = Err(Errno::NOSPC);
+        }
     }
 
     /// Reorders the bricks' replies so that those from the bricks in `members` come first.

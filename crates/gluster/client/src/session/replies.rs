@@ -2,7 +2,7 @@
 
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{Attributes, Lookup, PrePost, Reply, Request, Values};
-use gluster_format::lease::is_in_facts;
+use gluster_format::lease::{SHARD_XATTR_PREFIX, is_in_facts};
 use gluster_format::rpc::Caller;
 use gluster_format::xdr::Xdr;
 
@@ -58,6 +58,13 @@ fn lookup(cache: &mut Cache, caller: &Caller<'_>, request: &Lookup<'_>) -> Optio
     };
     let Some(gfid) = gfid else { return Some(failure::<PrePost>(Errno::NOENT)) };
     let mut facts = cache.facts(&gfid)?;
+    // Release 0432d6f's bricks count the sharding xattrs among the others.
+    let is_missing = |(key, _): &(std::borrow::Cow<'_, [u8]>, Value<'_>)| {
+        key.starts_with(SHARD_XATTR_PREFIX.as_bytes()) && !facts.xattrs.contains(key)
+    };
+    if facts.has_other_xattrs && request.xdata.pairs.iter().any(is_missing) {
+        return None;
+    }
     facts.xattrs.pairs.retain(|(key, _)| request.xdata.contains(key));
     let body = PrePost { pre: facts.attributes, ..PrePost::default() };
     Some(encode(&Reply { result: 0, errno: 0, xdata: facts.xattrs, body }))

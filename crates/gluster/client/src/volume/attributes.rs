@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use gluster_format::fop::{Attributes, FSetAttr, FStat, PrePost, Reply, Request, SetAttr, Stat, Truncate};
+use gluster_format::fop::{Attributes, FSetAttr, FStat, PrePost, Reply, Request, SetAttr, Stat};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
 use super::migration::PHASE_ONE_BITS;
-use super::{CTIME, MTIME, Volume, as_directory, merge};
+use super::{CTIME, DataChange, Volume, as_directory, merge};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::inode::Inode;
@@ -224,9 +224,6 @@ impl Volume {
     /// # Errors
     /// The bricks' error, or ENOTCONN without quorum.
     pub async fn truncate(&self, caller: &Caller<'_>, inode: &Arc<Inode>, size: u64) -> Result<Iatt, Errno> {
-        let caller = &self.with_timestamp(caller, CTIME | MTIME);
-        let request =
-            |_, _| Request::Truncate(Truncate { gfid: inode.gfid, offset: size, ..Truncate::default() });
-        self.modify_data(caller, (inode, None), &[], request).await
+        Ok(self.change_data(caller, (inode, None), DataChange::Truncate(size), false).await?.post)
     }
 }

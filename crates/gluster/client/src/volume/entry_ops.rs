@@ -8,14 +8,13 @@ use gluster_format::fop::{ANONYMOUS_FD, Create, Created, Link, Linked, MkNod, Re
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
-use super::file_io::O_TRUNC;
 use super::lookup::ATTEMPTS_MAX;
 use super::reopen::CREATION_FLAGS;
 use super::subvolume_inode::optional;
 use super::{ATIME, CTIME, MTIME, PARENT_TIMES, Volume};
 use crate::Errno;
 use crate::brick_set::BrickSet;
-use crate::handle::{Fds, Handle};
+use crate::handle::{Fds, Handle, O_TRUNC};
 use crate::inode::{DIRECTORY, FILE, Inode, SYMBOLIC_LINK, kind};
 use crate::layout::{LAYOUT, LINK, Layout};
 use crate::replicate::{Lock, Replies, Transaction, TransactionType};
@@ -77,16 +76,9 @@ impl Volume {
         flags: u32,
         mode: (u32, u32),
     ) -> Result<(Arc<Handle>, Iatt), Errno> {
-        for _ in 0..ATTEMPTS_MAX {
-            match self.create_new(caller, parent, name, flags, mode).await {
-                Err(Errno::EXIST) if flags & O_EXCL == 0 => {}
-                created => return created,
-            }
-            if let Some(opened) = optional(Box::pin(self.open_existing(caller, parent, name, flags)).await)? {
-                return Ok(opened);
-            }
-        }
-        Err(Errno::STALE)
+        let xdata: &Dict<'static> = &Dict::default();
+        let create = || self.create_new(caller, parent, name, flags, mode, xdata);
+        create_or_open(flags, create, || self.open_existing(caller, parent, name, flags)).await
     }
 
     /// Opens a file that another client created after the kernel's lookup.
@@ -106,17 +98,19 @@ impl Volume {
 
     /// Creates a file, always with `O_EXCL`: otherwise a brick would open a link file or a stale copy, and
     /// truncate it outside any data transaction.
-    async fn create_new(
+    /// Bricks store the xattrs in `extra` on the new file.
+    pub(crate) async fn create_new(
         &self,
         caller: &Caller<'_>,
         parent: &Inode,
         name: &[u8],
         flags: u32,
         (mode, umask): (u32, u32),
+        extra: &Dict<'static>,
     ) -> Result<(Arc<Handle>, Iatt), Errno> {
         let caller = &self.with_timestamp(caller, CTIME | MTIME | ATIME | PARENT_TIMES);
         let (at, replies) = self
-            .create_entry(caller, parent, (name, FILE), true, |xdata| {
+            .create_entry(caller, parent, (name, FILE), true, extra, |xdata| {
                 let (parent, name) = (parent.gfid, name.into());
                 Request::Create(Create {
                     parent,
@@ -149,14 +143,27 @@ impl Volume {
         parent: &Inode,
         name: &[u8],
         dev: u64,
+        mode: (u32, u32),
+    ) -> Result<(Arc<Inode>, Iatt), Errno> {
+        self.mknod_with(caller, parent, name, dev, mode, &Dict::default()).await
+    }
+
+    /// Like [`Self::mknod`]. Bricks store the xattrs in `extra` on the new inode.
+    pub(crate) async fn mknod_with(
+        &self,
+        caller: &Caller<'_>,
+        parent: &Inode,
+        name: &[u8],
+        dev: u64,
         (mode, umask): (u32, u32),
+        extra: &Dict<'static>,
     ) -> Result<(Arc<Inode>, Iatt), Errno> {
         let caller = &self.with_timestamp(caller, CTIME | MTIME | ATIME | PARENT_TIMES);
         let request = |xdata: &Dict<'static>| {
             let (parent, name) = (parent.gfid, name.into());
             Request::MkNod(MkNod { parent, dev, mode, umask, name, xdata: xdata.clone() })
         };
-        let made = self.create_entry(caller, parent, (name, kind(mode)), false, request).await?;
+        let made = self.create_entry(caller, parent, (name, kind(mode)), false, extra, request).await?;
         self.register_created(made)
     }
 
@@ -177,7 +184,9 @@ impl Volume {
             let (parent, name, target) = (parent.gfid, name.into(), target.into());
             Request::SymLink(SymLink { parent, name, umask, target, xdata: xdata.clone() })
         };
-        let made = self.create_entry(caller, parent, (name, SYMBOLIC_LINK), false, request).await?;
+        let made = self
+            .create_entry(caller, parent, (name, SYMBOLIC_LINK), false, &Dict::default(), request)
+            .await?;
         self.register_created(made)
     }
 
@@ -197,6 +206,7 @@ impl Volume {
         parent: &Inode,
         (name, kind): (&[u8], u32),
         is_checked: bool,
+        extra: &Dict<'static>,
         request: impl Fn(&Dict<'static>) -> Request<'r>,
     ) -> Result<(usize, Replies), Errno> {
         let mut layout = self.layout(caller, parent).await?;
@@ -204,7 +214,8 @@ impl Volume {
             let hashed = layout.hashed_subvolume(name).ok_or(Errno::IO)?;
             let at = if kind == FILE { self.placement(&layout, hashed, 0).await } else { hashed };
             let gfid = self.transport.new_gfid();
-            let xdata = if is_checked { Self::create_xdata(&layout, at, gfid) } else { gfid_xdata(gfid) };
+            let mut xdata = if is_checked { Self::create_xdata(&layout, at, gfid) } else { gfid_xdata(gfid) };
+            xdata.pairs.extend_from_slice(&extra.pairs);
             let change =
                 Transaction { creates: Some((gfid, kind)), ..self.entry_transaction(at, parent.gfid, name) };
             let create = self.subvolumes[at].transact(caller, change, |_| request(&xdata));
@@ -295,6 +306,29 @@ impl Volume {
         let answer = replies.into_best(BrickSet::NONE)?;
         Ok(answer.decode::<Reply<'_, Linked>>()?.0.body.attributes)
     }
+}
+
+/// Runs `create`, which fails with EEXIST if the name exists. Unless `flags` has `O_EXCL`, then runs `open`.
+/// Repeats both if the file is removed in between.
+pub(crate) async fn create_or_open<T, C, O>(
+    flags: u32,
+    create: impl Fn() -> C,
+    open: impl Fn() -> O,
+) -> Result<T, Errno>
+where
+    C: Future<Output = Result<T, Errno>>,
+    O: Future<Output = Result<T, Errno>>,
+{
+    for _ in 0..ATTEMPTS_MAX {
+        match create().await {
+            Err(Errno::EXIST) if flags & O_EXCL == 0 => {}
+            created => return created,
+        }
+        if let Some(opened) = optional(Box::pin(open()).await)? {
+            return Ok(opened);
+        }
+    }
+    Err(Errno::STALE)
 }
 
 /// The xdata that asks a brick to give a new inode this gfid.

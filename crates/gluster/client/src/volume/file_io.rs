@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
+use gluster_format::Gfid;
+use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{
-    ANONYMOUS_FD, Discard, FTruncate, Fallocate, Flush, Fsync, Open, OpenedFd, Read, ReadLink, ReadReply,
-    Release, Reply, Request, Seek, SeekOffset, Target, Write, ZeroFill,
+    ANONYMOUS_FD, Discard, FTruncate, Fallocate, Flush, Fsync, Open, OpenedFd, PrePost, Read, ReadLink,
+    ReadReply, Release, Reply, Request, Seek, SeekOffset, Target, Truncate, Write, ZeroFill,
 };
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
@@ -12,26 +14,66 @@ use gluster_format::rpc::Caller;
 use super::{CTIME, MTIME, Volume};
 use crate::Errno;
 use crate::brick_set::BrickSet;
-use crate::handle::{Fds, Handle};
+use crate::handle::{Fds, Handle, O_TRUNC};
 use crate::inode::Inode;
 use crate::replicate::TransactionType;
-use crate::transport::RawReply;
 
 /// The mask of the access mode in open flags. Its bits are zero for a read-only open.
 const O_ACCMODE: u32 = 3;
-pub(super) const O_TRUNC: u32 = 0o1000;
+
+/// The xdata key that makes a brick serialize writes to a file, so that each reply shows only the effect of
+/// its own write (`GLUSTERFS_WRITE_UPDATE_ATOMIC`).
+const ATOMIC_UPDATE_KEY: &str = "glusterfs.write-update-atomic";
+
+/// A file, and the open file through which to reach it. Without one, anonymous descriptors are used.
+pub(crate) type DataTarget<'a> = (&'a Arc<Inode>, Option<&'a Handle>);
+
+/// An operation that runs in a data transaction.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum DataChange<'a> {
+    Write {
+        offset: u64,
+        bytes: &'a [u8],
+    },
+    Truncate(u64),
+    /// [`Allocation::ZeroRange`] ignores `keeps_size` here.
+    Allocate {
+        what: Allocation,
+        offset: u64,
+        size: u64,
+    },
+    Sync {
+        data_only: bool,
+    },
+}
 
 /// The file data that a brick returned for a READ. It stays in the RPC reply's buffer to avoid a copy.
 #[derive(Debug)]
 pub struct ReadBytes {
-    reply: RawReply,
+    buffer: Vec<u8>,
     start: usize,
     length: usize,
+    other_inodes: Vec<Gfid>,
 }
 
 impl ReadBytes {
     pub fn bytes(&self) -> &[u8] {
-        &self.reply.record[self.start..][..self.length]
+        &self.buffer[self.start..][..self.length]
+    }
+
+    /// The inodes, apart from the file itself, that the bytes depend on. A cached copy of the bytes is outdated
+    /// when one of them changes.
+    pub fn other_inodes(&self) -> &[Gfid] {
+        &self.other_inodes
+    }
+
+    pub(crate) const fn new(buffer: Vec<u8>) -> Self {
+        Self { start: 0, length: buffer.len(), buffer, other_inodes: Vec::new() }
+    }
+
+    /// Keeps at most the first `length` bytes, and records what they depend on.
+    pub(crate) fn finish(self, length: usize, other_inodes: Vec<Gfid>) -> Self {
+        Self { length: self.length.min(length), other_inodes, ..self }
     }
 }
 
@@ -166,9 +208,18 @@ impl Volume {
         offset: u64,
         size: u32,
     ) -> Result<ReadBytes, Errno> {
-        let inode = &handle.inode;
-        let read = async |_| {
-            let fds = self.current_fds(handle).await?;
+        self.read_data(caller, (&handle.inode, Some(handle)), offset, size).await
+    }
+
+    pub(crate) async fn read_data(
+        &self,
+        caller: &Caller<'_>,
+        (inode, handle): DataTarget<'_>,
+        offset: u64,
+        size: u32,
+    ) -> Result<ReadBytes, Errno> {
+        let read = async |at: usize| {
+            let fds: Fds = self.fds_on(at, handle).await?;
             let request = |member: usize| {
                 Request::Read(Read { gfid: inode.gfid, fd: fds[member], offset, size, ..Read::default() })
             };
@@ -178,20 +229,75 @@ impl Volume {
             let (start, length) =
                 (answer.record.len() - payload.len(), payload.len().min(reply.size as usize));
             let seen = reply.attributes;
-            Ok((ReadBytes { start, length: length.min(size as usize), reply: answer }, Some(seen)))
+            let length: usize = length.min(size as usize);
+            Ok((ReadBytes { buffer: answer.record, start, length, other_inodes: Vec::new() }, Some(seen)))
         };
         self.on_cached_subvolume(inode, read).await
     }
 
-    async fn modify_open_file<'r>(
+    /// Applies a change to a file's data, and returns its attributes from before and after. With `is_exact`,
+    /// they differ by nothing but this change.
+    pub(crate) async fn change_data(
+        &self,
+        caller: &Caller<'_>,
+        (inode, handle): DataTarget<'_>,
+        change: DataChange<'_>,
+        is_exact: bool,
+    ) -> Result<PrePost, Errno> {
+        let (gfid, flags): (Gfid, u32) = (inode.gfid, handle.map_or(0, |handle| handle.flags));
+        let with_exactness = |mut xdata: Dict<'static>| {
+            xdata.pairs.extend(is_exact.then(|| (ATOMIC_UPDATE_KEY.as_bytes().into(), Value::Uint(4))));
+            xdata
+        };
+        let request = |at: usize, fd: i64| match change {
+            DataChange::Write { offset, bytes } => {
+                let xdata: Dict<'_> = with_exactness(self.subvolumes[at].write_xdata());
+                Request::Write(Write { gfid, fd, offset, size: bytes.len() as u32, flags, xdata })
+            }
+            DataChange::Truncate(offset) if handle.is_none() => {
+                Request::Truncate(Truncate { gfid, offset, ..Truncate::default() })
+            }
+            DataChange::Truncate(offset) => {
+                Request::FTruncate(FTruncate { gfid, fd, offset, ..FTruncate::default() })
+            }
+            DataChange::Allocate { what, offset, size } => {
+                let xdata: Dict<'_> = with_exactness(Dict::default());
+                match what {
+                    Allocation::Allocate { keeps_size } => Request::Fallocate(Fallocate {
+                        gfid,
+                        fd,
+                        flags: keeps_size.into(),
+                        offset,
+                        size,
+                        xdata,
+                    }),
+                    Allocation::PunchHole => Request::Discard(Discard { gfid, fd, offset, size, xdata }),
+                    Allocation::ZeroRange { .. } => {
+                        Request::ZeroFill(ZeroFill { gfid, fd, offset, size, xdata })
+                    }
+                }
+            }
+            DataChange::Sync { data_only } => {
+                let xdata: Dict<'_> = self.subvolumes[at].write_xdata();
+                Request::Fsync(Fsync { gfid, fd, data_only: data_only.into(), xdata })
+            }
+        };
+        let stamped: Caller<'_> = self.with_timestamp(caller, CTIME | MTIME);
+        let (caller, payload): (&Caller<'_>, &[u8]) = match change {
+            DataChange::Write { bytes, .. } => (&stamped, bytes),
+            DataChange::Sync { .. } => (caller, &[]),
+            _ => (&stamped, &[]),
+        };
+        self.modify_data(caller, (inode, handle), payload, request).await
+    }
+
+    async fn change_open_file(
         &self,
         caller: &Caller<'_>,
         handle: &Handle,
-        payload: &[u8],
-        request: impl Fn(usize, i64) -> Request<'r>,
+        change: DataChange<'_>,
     ) -> Result<Iatt, Errno> {
-        let caller = &self.with_timestamp(caller, CTIME | MTIME);
-        self.modify_data(caller, (&handle.inode, Some(handle)), payload, request).await
+        Ok(self.change_data(caller, (&handle.inode, Some(handle)), change, false).await?.post)
     }
 
     /// Writes `bytes` at `offset` on all replicas, and returns the file's new attributes.
@@ -205,12 +311,7 @@ impl Volume {
         offset: u64,
         bytes: &[u8],
     ) -> Result<Iatt, Errno> {
-        let (gfid, flags, size) = (handle.inode.gfid, handle.flags, bytes.len() as u32);
-        let request = |at: usize, fd| {
-            let xdata = self.subvolumes[at].write_xdata();
-            Request::Write(Write { gfid, fd, offset, size, flags, xdata })
-        };
-        self.modify_open_file(caller, handle, bytes, request).await
+        self.change_open_file(caller, handle, DataChange::Write { offset, bytes }).await
     }
 
     /// Sets the size of an open file, and returns the new attributes.
@@ -223,10 +324,7 @@ impl Volume {
         handle: &Handle,
         size: u64,
     ) -> Result<Iatt, Errno> {
-        let gfid = handle.inode.gfid;
-        let request =
-            |_, fd| Request::FTruncate(FTruncate { gfid, fd, offset: size, ..FTruncate::default() });
-        self.modify_open_file(caller, handle, &[], request).await
+        self.change_open_file(caller, handle, DataChange::Truncate(size)).await
     }
 
     /// Allocates, deallocates or zeroes a byte range, as fallocate(2) does.
@@ -247,20 +345,7 @@ impl Volume {
                 return Ok(());
             }
         }
-        let gfid = handle.inode.gfid;
-        let request = |_, fd| match what {
-            Allocation::Allocate { keeps_size } => {
-                let flags = keeps_size.into();
-                Request::Fallocate(Fallocate { gfid, fd, flags, offset, size, ..Fallocate::default() })
-            }
-            Allocation::PunchHole => {
-                Request::Discard(Discard { gfid, fd, offset, size, ..Discard::default() })
-            }
-            Allocation::ZeroRange { .. } => {
-                Request::ZeroFill(ZeroFill { gfid, fd, offset, size, ..ZeroFill::default() })
-            }
-        };
-        self.modify_open_file(caller, handle, &[], request).await.map(drop)
+        self.change_open_file(caller, handle, DataChange::Allocate { what, offset, size }).await.map(drop)
     }
 
     /// Makes a file's completed writes durable, as fsync(2) or fdatasync(2) does.
@@ -268,11 +353,7 @@ impl Volume {
     /// # Errors
     /// The bricks' error. Earlier writes may then be lost.
     pub async fn fsync(&self, caller: &Caller<'_>, handle: &Handle, data_only: bool) -> Result<(), Errno> {
-        let request = |at: usize, fd| {
-            let (gfid, xdata) = (handle.inode.gfid, self.subvolumes[at].write_xdata());
-            Request::Fsync(Fsync { gfid, fd, data_only: data_only.into(), xdata })
-        };
-        self.modify_data(caller, (&handle.inode, Some(handle)), &[], request).await.map(drop)
+        self.change_open_file(caller, handle, DataChange::Sync { data_only }).await.map(drop)
     }
 
     /// Handles close(2): releases this client's eager lock on the file and the caller's POSIX locks.
@@ -303,9 +384,18 @@ impl Volume {
         offset: u64,
         finds_hole: bool,
     ) -> Result<u64, Errno> {
-        let inode = &handle.inode;
-        let seek = async |_| {
-            let fds = self.current_fds(handle).await?;
+        self.seek_data(caller, (&handle.inode, Some(handle)), offset, finds_hole).await
+    }
+
+    pub(crate) async fn seek_data(
+        &self,
+        caller: &Caller<'_>,
+        (inode, handle): DataTarget<'_>,
+        offset: u64,
+        finds_hole: bool,
+    ) -> Result<u64, Errno> {
+        let seek = async |at: usize| {
+            let fds: Fds = self.fds_on(at, handle).await?;
             let request = |member: usize| {
                 let (gfid, fd, what) = (inode.gfid, fds[member], finds_hole.into());
                 Request::Seek(Seek { gfid, fd, offset, what, ..Seek::default() })

@@ -58,7 +58,9 @@ impl Volume {
 
     /// Reopens a file whose subvolume was removed, on the subvolume that it was migrated to.
     async fn open_migrated(&self, old: &Handle) -> Result<Arc<Handle>, Errno> {
-        self.reclaim(self.resolve(old.inode.gfid).await?, old.flags, &old.locks()).await
+        let handle = self.reclaim(self.resolve(old.inode.gfid).await?, old.flags, &old.locks()).await?;
+        handle.withhold_flags(old.open_flags() & !old.flags);
+        Ok(handle)
     }
 
     /// Heals a directory and its ancestors, from the top down, so that they exist on all subvolumes.

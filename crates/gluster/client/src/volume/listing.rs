@@ -20,7 +20,7 @@ use super::rebalance::RECORD;
 use crate::brick_set::BrickSet;
 use crate::inode::Inode;
 use crate::layout::{LINK, Layout};
-use crate::replicate::{ANONYMOUS_INODE_DIR_PREFIX, Loc, TransactionType, is_link};
+use crate::replicate::{ANONYMOUS_INODE_DIR_PREFIX, Loc, RequestedXattrs, TransactionType, is_link};
 use crate::{CachedDirEntry, Errno};
 
 /// The size of one READDIRP request.
@@ -47,6 +47,8 @@ pub struct DirEntry {
     pub(super) is_link: bool,
     /// The entry is the source or destination of a migration, which may be abandoned.
     pub(super) is_in_migration: bool,
+    /// Empty if the entry `is_leased`.
+    pub(crate) requested: RequestedXattrs,
 }
 
 /// An open directory stream. Entries are numbered from 0, and exclude `.` and `..`.
@@ -54,6 +56,14 @@ pub struct DirEntry {
 pub struct DirStream {
     directory: Arc<Inode>,
     cursor: Mutex<Cursor>,
+    hidden: Option<&'static [u8]>,
+}
+
+impl DirStream {
+    /// Leaves the entry `name` out of the listing.
+    pub(crate) fn hiding(self, name: &'static [u8]) -> Self {
+        Self { hidden: Some(name), ..self }
+    }
 }
 
 /// The position of a directory listing.
@@ -88,7 +98,7 @@ impl Volume {
         if !directory.is_directory() {
             return Err(Errno::NOTDIR);
         }
-        Ok(DirStream { directory, cursor: Mutex::default() })
+        Ok(DirStream { directory, cursor: Mutex::default(), hidden: None })
     }
 
     /// Passes entries to `take`, starting at entry `number`, until it returns false or the current batch
@@ -113,6 +123,7 @@ impl Volume {
             if !self.advance(caller, &listing.directory, &layout, &mut cursor).await? {
                 return Ok(false);
             }
+            cursor.batch.retain(|named| Some(&*named.name) != listing.hidden);
         }
         let from = (number - cursor.first) as usize;
         for (at, named) in cursor.batch.iter().enumerate().skip(from) {
@@ -132,7 +143,7 @@ impl Volume {
         self.flush_directory(directory.gfid).await
     }
 
-    pub(super) async fn flush_directory(&self, gfid: Gfid) -> Result<(), Errno> {
+    pub(crate) async fn flush_directory(&self, gfid: Gfid) -> Result<(), Errno> {
         let sync = |at| self.inode_on(at, gfid).sync_directory_on_each(gfid);
         for (subvolume, all) in
             self.subvolumes.iter().zip(join_all((0..self.subvolumes.len()).map(sync)).await)
@@ -219,6 +230,7 @@ impl Volume {
                     at,
                     is_link: false,
                     is_in_migration: file.link_to.is_some(),
+                    requested: file.requested.clone(),
                 }
             }));
         }
@@ -256,6 +268,7 @@ impl Volume {
             is_link: has_link && is_link(&attributes),
             is_in_migration: has_link && !is_link(&attributes),
             attributes,
+            requested: RequestedXattrs::default(),
             is_leased: true,
             is_hashed: false,
             at,
@@ -282,7 +295,8 @@ impl Volume {
             }
         };
         let request = |_| {
-            let xdata = Dict::from_iter([LINK, RECORD].map(|key| (key.as_bytes(), Value::Uint(256))));
+            let keys = [LINK, RECORD].iter().chain(subvolume.requested_xattrs);
+            let xdata: Dict<'_> = keys.map(|key| (key.as_bytes(), Value::Uint(256))).collect();
             Request::ReadDirP(ReadDir { gfid, fd, offset: cursor.offset, size: READDIR_BYTES, xdata })
         };
         let one = BrickSet::one(member);
@@ -299,6 +313,7 @@ impl Volume {
             is_link: is_link(&entry.attributes) && entry.values.contains(LINK),
             is_in_migration: entry.values.contains(RECORD)
                 || entry.values.contains(LINK) && !is_link(&entry.attributes),
+            requested: RequestedXattrs::new(subvolume.requested_xattrs, [(member, &entry.values)], false),
             attributes: entry.attributes,
             is_leased: false,
             is_hashed: false,

@@ -3,8 +3,6 @@
 //! During the copy (phase 1), clients apply each change to both source and destination. Afterwards the source
 //! becomes a link file (phase 2) and is then removed.
 
-use std::sync::Arc;
-
 use gluster_format::brick::PROTECT_WRITES;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{ANONYMOUS_FD, LockKind, PrePost, Reply, Request, SetXattr};
@@ -12,12 +10,13 @@ use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
 use super::Volume;
+use super::file_io::DataTarget;
 use super::rebalance::RECORD;
 use super::rename::FILE_MIGRATE_DOMAIN;
 use super::subvolume_inode::optional;
 use crate::Errno;
 use crate::brick_set::BrickSet;
-use crate::handle::{Fds, Handle};
+use crate::handle::{Fds, Handle, O_APPEND};
 use crate::inode::{FILE, Inode, kind};
 use crate::replicate::{HeldLocks, Loc, Lock, Replies, is_link};
 
@@ -29,7 +28,6 @@ pub(super) const PHASE_ONE_BITS: u32 = 0o3000;
 /// (`DHT_IATT_IN_XDATA_KEY`).
 const WITH_ATTRIBUTES: &str = "dht-get-iatt-in-xattr";
 const O_WRONLY: u32 = 1;
-const O_APPEND: u32 = 0o2000;
 /// The most consecutive migrations of one file that a client waits for when it locks the file against
 /// migration.
 const PIN_ATTEMPTS: usize = 8;
@@ -212,29 +210,34 @@ impl Volume {
         Fds::new(at, vec![ANONYMOUS_FD; self.subvolumes[at].replica_count()])
     }
 
+    /// The descriptors of an open file, or anonymous ones on subvolume `at`.
+    pub(super) async fn fds_on(&self, at: usize, handle: Option<&Handle>) -> Result<Fds, Errno> {
+        match handle {
+            Some(handle) => self.current_fds(handle).await,
+            None => Ok(self.anonymous_fds(at)),
+        }
+    }
+
     /// Runs a write, truncate, fallocate or fsync, and mirrors it to the destination during a migration.
     /// `request` gets the subvolume index and the brick's descriptor.
     pub(super) async fn modify_data<'r>(
         &self,
         caller: &Caller<'_>,
-        (inode, handle): (&Arc<Inode>, Option<&Handle>),
+        (inode, handle): DataTarget<'_>,
         payload: &[u8],
         request: impl Fn(usize, i64) -> Request<'r>,
-    ) -> Result<Iatt, Errno> {
+    ) -> Result<PrePost, Errno> {
         let change = async |fds: &Fds| {
             let at = fds.subvolume;
             let request = |member: usize| request(at, fds[member]);
             let replies = self.subvolumes[at].write((inode, fds), caller, payload, request).await?;
-            Ok(replies.into_best(BrickSet::NONE)?.decode::<Reply<'_, PrePost>>()?.0.body.post)
+            Ok(replies.into_best(BrickSet::NONE)?.decode::<Reply<'_, PrePost>>()?.0.body)
         };
         let change_all = async |at: usize| {
-            let fds = match handle {
-                Some(handle) => self.current_fds(handle).await?,
-                None => self.anonymous_fds(at),
-            };
+            let fds: Fds = self.fds_on(at, handle).await?;
             let changed = change(&fds).await?;
-            let Some(to) = self.migration_destination(inode, fds.subvolume, &changed).await? else {
-                return Ok((changed.clone(), Some(changed)));
+            let Some(to) = self.migration_destination(inode, fds.subvolume, &changed.post).await? else {
+                return Ok((changed.clone(), Some(changed.post)));
             };
             if caller.time.is_some() {
                 self.protect_destination(inode, to).await;

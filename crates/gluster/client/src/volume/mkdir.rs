@@ -30,13 +30,12 @@ impl Volume {
         name: &[u8],
         mode: (u32, u32),
     ) -> Result<(Arc<Inode>, Iatt), Errno> {
-        let caller = &self.with_timestamp(caller, CTIME | MTIME | ATIME | PARENT_TIMES);
         self.mkdir_as(caller, parent, name, mode, self.transport.new_gfid()).await
     }
 
     /// Creates a directory with the given gfid. Retries keep the gfid, because a replica with an outdated
     /// layout may have accepted an earlier attempt.
-    async fn mkdir_as(
+    pub(crate) async fn mkdir_as(
         &self,
         caller: &Caller<'_>,
         parent: &Inode,
@@ -44,6 +43,7 @@ impl Volume {
         mode: (u32, u32),
         gfid: Gfid,
     ) -> Result<(Arc<Inode>, Iatt), Errno> {
+        let caller = &self.with_timestamp(caller, CTIME | MTIME | ATIME | PARENT_TIMES);
         let parent_layout = self.layout(caller, parent).await?;
         let hashed = parent_layout.hashed_subvolume(name).ok_or(Errno::IO)?;
         if parent_layout.ranges.contains(&None) {

@@ -46,6 +46,27 @@ impl Volume {
         self.in_lock_order().into_iter().zip(all).for_each(|(subvolume, held)| subvolume.unlock(held));
     }
 
+    /// Runs `work` under an ENTRYLK for a layer above DHT. Upstream sends such a lock to one subvolume, which
+    /// depends on the directory's layout, so it is taken on all that are connected and have the directory.
+    pub(crate) async fn with_entry_lock<T>(
+        &self,
+        domain: &str,
+        (directory, name): (Gfid, &[u8]),
+        work: impl Future<Output = Result<T, Errno>>,
+    ) -> Result<T, Errno> {
+        let mut all: Vec<(&Arc<Replicate>, HeldLocks<'_>)> = Vec::new();
+        let mut error: Errno = Errno::NOTCONN;
+        for subvolume in self.in_lock_order() {
+            match subvolume.lock(vec![Lock::Entry { domain, directory, name }]).await {
+                Ok(held) => all.push((subvolume, held)),
+                Err(errno) => error = errno,
+            }
+        }
+        let done: Result<T, Errno> = if all.is_empty() { Err(error) } else { work.await };
+        all.into_iter().for_each(|(subvolume, held)| subvolume.unlock(held));
+        done
+    }
+
     /// Locks a name against concurrent create, remove and rename, and the parent's layout against change
     /// (`dht_protect_namespace`).
     pub(super) async fn protect_namespace<'a>(

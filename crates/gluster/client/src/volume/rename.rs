@@ -10,7 +10,7 @@ use gluster_format::rpc::Caller;
 use super::entry_ops::{FORCE_REPLACE_KEY, INTERNAL_FOP_KEY};
 use super::lookup::ATTEMPTS_MAX;
 use super::subvolume_inode::{ONLY_LINK_FILE, internal_xdata, optional};
-use super::{CTIME, PARENT_TIMES, Volume};
+use super::{CTIME, Expected, PARENT_TIMES, Volume};
 use crate::Errno;
 use crate::inode::Inode;
 use crate::replicate::{HeldLocks, Loc, Lock, Transaction, TransactionType};
@@ -43,11 +43,26 @@ impl Volume {
         old: (&Inode, &[u8]),
         new: (&Inode, &[u8]),
     ) -> Result<(), Errno> {
+        self.rename_expected(caller, old, new, Expected::Anything).await
+    }
+
+    /// Like [`Self::rename`], but fails with EAGAIN unless the new name refers to the `expected` inode. The
+    /// caller then has to retry.
+    pub(crate) async fn rename_expected(
+        &self,
+        caller: &Caller<'_>,
+        old: (&Inode, &[u8]),
+        new: (&Inode, &[u8]),
+        expected: Expected,
+    ) -> Result<(), Errno> {
         for _ in 0..ATTEMPTS_MAX {
-            match self.try_to_rename(caller, old, new).await {
+            match self.try_to_rename(caller, old, new, expected).await {
                 Err(Errno::AGAIN) => {
                     for parent in [old.0.gfid, new.0.gfid] {
                         Box::pin(self.lookup_directory(caller, Loc::Inode(parent), parent)).await?;
+                    }
+                    if expected != Expected::Anything {
+                        return Err(Errno::AGAIN);
                     }
                 }
                 done => return done,
@@ -62,6 +77,7 @@ impl Volume {
         caller: &Caller<'_>,
         (from, old): (&Inode, &[u8]),
         (to, new): (&Inode, &[u8]),
+        expected: Expected,
     ) -> Result<(), Errno> {
         let (source, _) = self.lookup(caller, from, old).await?;
         let target = match self.lookup(caller, to, new).await {
@@ -70,6 +86,7 @@ impl Volume {
             Err(errno) => return Err(errno),
         };
         let (target, names) = target.map_or((None, 0), |(target, found)| (Some(target), found.nlink));
+        expected.check(target.as_deref())?;
         match &target {
             Some(target) if target.gfid == source.gfid => return Ok(()),
             Some(target) if target.is_directory() && !source.is_directory() => return Err(Errno::ISDIR),
@@ -104,7 +121,7 @@ impl Volume {
         let files = self.pin_files(&source, target.as_ref()).await?;
         let done = match self.protect_both(&old, &new).await {
             Ok(names) => {
-                let done = self.rename_file(caller, &source, target.as_deref(), &old, &new).await;
+                let done = self.rename_file(caller, &source, target.as_deref(), (&old, &new), expected).await;
                 self.release_names(names, done)
             }
             Err(errno) => Err(errno),
@@ -160,8 +177,21 @@ impl Volume {
         entry: &HashedEntry<'_>,
         expected: Option<&Inode>,
     ) -> Result<(), Errno> {
+        if self.is_distributed() { self.confirm_name(caller, entry, expected).await } else { Ok(()) }
+    }
+
+    /// Whether a name must be checked again under its lock, before it is removed or replaced.
+    pub(super) fn confirms_names(&self, expected: Expected) -> bool {
+        self.is_distributed() || expected != Expected::Anything
+    }
+
+    async fn confirm_name(
+        &self,
+        caller: &Caller<'_>,
+        entry: &HashedEntry<'_>,
+        expected: Option<&Inode>,
+    ) -> Result<(), Errno> {
         let holds = match expected {
-            _ if !self.is_distributed() => true,
             Some(inode) => {
                 self.inode_on(inode.subvolume(), inode.gfid).has_name(entry.parent, entry.name).await?
             }
@@ -220,11 +250,13 @@ impl Volume {
         caller: &Caller<'_>,
         source: &Arc<Inode>,
         target: Option<&Inode>,
-        old: &HashedEntry<'_>,
-        new: &HashedEntry<'_>,
+        (old, new): (&HashedEntry<'_>, &HashedEntry<'_>),
+        expected: Expected,
     ) -> Result<(), Errno> {
         self.confirm_entry(caller, old, Some(source)).await?;
-        self.confirm_entry(caller, new, target).await?;
+        if self.confirms_names(expected) {
+            self.confirm_name(caller, new, target).await?;
+        }
         self.confirm_layout(new).await?;
         let (source_subvolume, target_subvolume) = (source.subvolume(), target.map(Inode::subvolume));
         // Retry as root on EPERM: a rename needs no right to link the file (`protected_hardlinks`), and link

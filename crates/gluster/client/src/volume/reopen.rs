@@ -10,7 +10,7 @@ use crate::brick_set::BrickSet;
 use crate::handle::{Fds, Handle};
 
 /// `O_CREAT`, `O_EXCL` and `O_TRUNC`, which must not be repeated when a file is reopened.
-pub(super) const CREATION_FLAGS: u32 = 0o100 | 0o200 | 0o1000;
+pub(crate) const CREATION_FLAGS: u32 = 0o100 | 0o200 | 0o1000;
 
 impl Volume {
     /// Reopens all open files on the bricks that have reconnected.

@@ -41,7 +41,7 @@ pub(super) fn dht_caller() -> Caller<'static> {
 }
 
 /// Turns ENOENT and ESTALE into `Ok(None)`.
-pub(super) fn optional<T>(outcome: Result<T, Errno>) -> Result<Option<T>, Errno> {
+pub(crate) fn optional<T>(outcome: Result<T, Errno>) -> Result<Option<T>, Errno> {
     match outcome {
         Err(Errno::NOENT | Errno::STALE) => Ok(None),
         outcome => outcome.map(Some),
@@ -298,7 +298,7 @@ impl<'a> SubvolumeInode<'a> {
     }
 }
 
-pub(super) fn internal_xdata() -> Dict<'static> {
+pub(crate) fn internal_xdata() -> Dict<'static> {
     Dict::from_iter([(INTERNAL_FOP_KEY.as_bytes(), Value::text("yes"))])
 }
 

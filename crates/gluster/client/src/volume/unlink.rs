@@ -9,7 +9,7 @@ use gluster_format::rpc::Caller;
 use super::lookup::ATTEMPTS_MAX;
 use super::rename::HashedEntry;
 use super::subvolume_inode::ONLY_LINK_FILE;
-use super::{CTIME, PARENT_TIMES, Volume};
+use super::{CTIME, Expected, PARENT_TIMES, Volume};
 use crate::Errno;
 use crate::inode::Inode;
 
@@ -19,8 +19,20 @@ impl Volume {
     /// # Errors
     /// ENOENT, EISDIR, or the bricks' error.
     pub async fn unlink(&self, caller: &Caller<'_>, parent: &Inode, name: &[u8]) -> Result<(), Errno> {
+        self.unlink_expected(caller, parent, name, Expected::Anything).await
+    }
+
+    /// Like [`Self::unlink`], but fails with EAGAIN unless the name refers to the `expected` inode.
+    pub(crate) async fn unlink_expected(
+        &self,
+        caller: &Caller<'_>,
+        parent: &Inode,
+        name: &[u8],
+        expected: Expected,
+    ) -> Result<(), Errno> {
         for _ in 0..ATTEMPTS_MAX {
             let (inode, found) = self.lookup(caller, parent, name).await?;
+            expected.check(Some(&inode))?;
             if inode.is_directory() {
                 return Err(Errno::ISDIR);
             }
@@ -36,8 +48,9 @@ impl Volume {
                     continue;
                 }
             }
-            let removed =
-                self.unlink_found(caller, &inode, (parent.gfid, name), layout.hashed_subvolume(name)).await;
+            let hashed: Option<usize> =
+                layout.hashed_subvolume(name).filter(|_| self.confirms_names(expected));
+            let removed = self.unlink_found(caller, &inode, (parent.gfid, name), hashed).await;
             self.unpin(pinned);
             if removed == Err(Errno::AGAIN) {
                 self.newer_layout(caller, parent, &layout).await?;
@@ -51,7 +64,7 @@ impl Volume {
 
     /// Unlinks `inode` under the namespace lock, which keeps it from interleaving with a multi-step rename.
     /// Returns false if the name now belongs to another file, and fails with EAGAIN if it now hashes
-    /// elsewhere.
+    /// elsewhere. Without a `hashed` subvolume, takes no lock.
     async fn unlink_found(
         &self,
         caller: &Caller<'_>,
@@ -62,7 +75,7 @@ impl Volume {
         self.keep_open(caller, inode).await?;
         let cached = inode.subvolume();
         let remove = self.unlink_on(caller, cached, parent, name, Dict::default());
-        let Some(hashed) = hashed.filter(|_| self.is_distributed()) else {
+        let Some(hashed) = hashed else {
             return remove.await.map(|()| true);
         };
         self.with_namespace_lock(hashed, (parent, name), async {

@@ -9,7 +9,7 @@ use fuse::abi::{
     FATTR_MODE, FATTR_MTIME, FATTR_MTIME_NOW, FATTR_SIZE, FATTR_UID, ROOT_ID, SetattrIn, StatfsOut,
 };
 use fuse::{Answer, Errno};
-use gluster_client::{Inode, SetAttributes, Volume};
+use gluster_client::{FileSystem, Inode, SetAttributes};
 use gluster_format::Gfid;
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
@@ -74,7 +74,7 @@ impl Handler {
     pub(super) async fn set_attributes(
         &self,
         caller: &Caller<'_>,
-        volume: &Volume,
+        volume: &FileSystem,
         inode: &Arc<Inode>,
         args: &SetattrIn,
     ) -> Outcome {
@@ -117,7 +117,7 @@ impl Handler {
     /// daemon. Returns the resulting attributes.
     pub(super) async fn drop_privileges(
         &self,
-        volume: &Volume,
+        volume: &FileSystem,
         inode: &Arc<Inode>,
         found: Iatt,
     ) -> Result<Iatt, Errno> {
@@ -130,7 +130,12 @@ impl Handler {
         Box::pin(volume.set_attributes(&Caller::default(), inode, &changes)).await.map_err(to_fuse_errno)
     }
 
-    pub(super) async fn statfs(&self, caller: &Caller<'_>, volume: &Volume, inode: Arc<Inode>) -> Outcome {
+    pub(super) async fn statfs(
+        &self,
+        caller: &Caller<'_>,
+        volume: &FileSystem,
+        inode: Arc<Inode>,
+    ) -> Outcome {
         // The mount's root may be a subdirectory with a quota.
         let directory: Arc<Inode> =
             if inode.is_directory() { inode } else { self.inode(volume, ROOT_ID).await? };

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use fuse::abi::{CreateOut, FOPEN_DIRECT_IO, FallocateIn, OpenOut, ReadIn, WRITE_KILL_SUIDGID};
 use fuse::{Answer, Call, Errno, Operation, Request, Unique};
-use gluster_client::{Allocation, Handle, Volume};
+use gluster_client::{Allocation, FileSystem, Handle};
 use gluster_format::fop::LockCommand;
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
@@ -25,20 +25,21 @@ const SEEK_HOLE: u32 = 4;
 impl Handler {
     pub(super) fn open_file(
         &self,
-        volume: &Arc<Volume>,
+        volume: &Arc<FileSystem>,
         request: Unique,
         node: u64,
         handle: Arc<Handle>,
     ) -> OpenOut {
         // Bypass the page cache: the data of a file in split-brain depends on `replica.split-brain-choice`.
         let open_flags = if handle.inode.is_in_split_brain() { FOPEN_DIRECT_IO } else { 0 };
-        let fh = self.files.add(request, node, handle.flags, Open { volume: Arc::clone(volume), handle });
+        let fh =
+            self.files.add(request, node, handle.open_flags(), Open { volume: Arc::clone(volume), handle });
         OpenOut { fh, open_flags, ..OpenOut::default() }
     }
 
     pub(super) fn created(
         &self,
-        volume: &Arc<Volume>,
+        volume: &Arc<FileSystem>,
         request: &Request<'_>,
         handle: Arc<Handle>,
         found: &Iatt,

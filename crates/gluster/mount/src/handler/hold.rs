@@ -1,6 +1,6 @@
 //! Puts a mount on hold when its volfile changes to one that this client cannot serve.
 //!
-//! Other clients may then store data in a form that this one would misread, such as shards. I/O therefore
+//! Other clients may then store data in a form that this one would misread. I/O therefore
 //! fails until a supported volfile arrives. Connections, open files and locks are kept.
 
 use std::sync::Mutex;

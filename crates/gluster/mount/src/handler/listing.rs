@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use fuse::abi::{EntryOut, ReadIn};
 use fuse::{Answer, Directory, Entry, Errno};
-use gluster_client::{DirEntry, DirStream, Inode, Volume};
+use gluster_client::{DirEntry, DirStream, FileSystem, Inode};
 use gluster_format::rpc::Caller;
 
 use super::{Handler, Open, Outcome, to_fuse_errno};
@@ -22,7 +22,7 @@ type Plus<'a> = (&'a PendingReply, u64, &'a Inode);
 impl Handler {
     /// The open directory for the FUSE handle `fh`. If the previous daemon process opened it, it is reopened
     /// first.
-    async fn directory(&self, volume: &Arc<Volume>, fh: u64) -> Result<Arc<Open<DirStream>>, Errno> {
+    async fn directory(&self, volume: &Arc<FileSystem>, fh: u64) -> Result<Arc<Open<DirStream>>, Errno> {
         if let Some((node, _)) = self.directories.inherited(fh) {
             let handle = volume.open_dir(self.inode(volume, node).await?).map_err(to_fuse_errno)?;
             self.directories.replace(fh, Open { volume: Arc::clone(volume), handle });
@@ -41,7 +41,7 @@ impl Handler {
     pub(super) async fn list(
         &self,
         caller: &Caller<'_>,
-        volume: &Arc<Volume>,
+        volume: &Arc<FileSystem>,
         read: &ReadIn,
         plus: Option<Plus<'_>>,
     ) -> Outcome {
@@ -91,7 +91,7 @@ impl Handler {
     async fn entry_of(
         &self,
         caller: &Caller<'_>,
-        volume: &Volume,
+        volume: &FileSystem,
         (pending, node, directory): Plus<'_>,
         named: &DirEntry,
     ) -> Option<EntryOut> {
@@ -103,7 +103,8 @@ impl Handler {
         } else if self.connections.has_leases() {
             return None;
         } else {
-            self.entry(volume.inode_of_entry(named)?, &named.attributes)
+            let (inode, found) = volume.resolve_entry(named)?;
+            self.entry(inode, &found)
         };
         self.set_timeouts(pending, node, OsStr::from_bytes(&named.name), &mut entry);
         Some(entry)

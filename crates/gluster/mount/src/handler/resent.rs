@@ -11,7 +11,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::sync::Arc;
 
 use fuse::{Answer, Errno, Operation, Request};
-use gluster_client::{Inode, Volume};
+use gluster_client::{FileSystem, Inode};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
@@ -40,7 +40,7 @@ impl Handler {
         match request.operation {
             Operation::Write(write, bytes) => {
                 let file = self.file(write.fh).await?;
-                let is_done = file.handle.flags & libc::O_APPEND as u32 != 0
+                let is_done = file.handle.open_flags() & libc::O_APPEND as u32 != 0
                     && file
                         .volume
                         .finish_append(&file.handle, write.offset, bytes)
@@ -59,7 +59,7 @@ impl Handler {
 
     async fn earlier_change(
         &self,
-        volume: &Arc<Volume>,
+        volume: &Arc<FileSystem>,
         request: &Request<'_>,
     ) -> Result<Option<Answer>, Errno> {
         let named = async |name| self.lookup_optional(volume, request.node, name).await;
@@ -106,7 +106,7 @@ impl Handler {
     /// replicas or subvolumes have.
     async fn lookup_optional(
         &self,
-        volume: &Volume,
+        volume: &FileSystem,
         parent: u64,
         name: &OsStr,
     ) -> Result<Option<(Arc<Inode>, Iatt)>, Errno> {

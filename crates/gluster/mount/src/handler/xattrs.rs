@@ -3,7 +3,7 @@
 use std::os::unix::ffi::OsStrExt;
 
 use fuse::{Answer, Errno, Operation};
-use gluster_client::{Inode, Volume};
+use gluster_client::{FileSystem, Inode};
 use gluster_format::rpc::Caller;
 
 use super::{Handler, Outcome, done, to_fuse_errno};
@@ -33,7 +33,7 @@ impl Handler {
     pub(super) async fn xattr(
         &self,
         caller: &Caller<'_>,
-        volume: &Volume,
+        volume: &FileSystem,
         inode: &Inode,
         operation: Operation<'_>,
     ) -> Outcome {

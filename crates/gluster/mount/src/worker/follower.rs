@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use fuse::MountFlags;
 use futures_executor::block_on;
+use gluster_client::Spawner;
 
 use crate::connections::BrickConnections;
 use crate::handler::Handler;
@@ -20,6 +21,7 @@ pub(super) struct VolfileFollower {
     handler: Arc<Handler>,
     connections: Arc<BrickConnections>,
     store: Arc<HandoverStore>,
+    spawner: Spawner,
 }
 
 impl VolfileFollower {
@@ -31,6 +33,7 @@ impl VolfileFollower {
         handler: &Arc<Handler>,
         connections: &Arc<BrickConnections>,
         store: &Arc<HandoverStore>,
+        spawner: Spawner,
     ) -> Self {
         Self {
             request: request.clone(),
@@ -38,6 +41,7 @@ impl VolfileFollower {
             handler: Arc::clone(handler),
             connections: Arc::clone(connections),
             store: Arc::clone(store),
+            spawner,
         }
     }
 
@@ -68,8 +72,9 @@ impl VolfileFollower {
                 "a writable mount cannot turn read-only; mount it again",
             ));
         }
-        let (volume, bricks) =
-            volfile.build(&self.connections).map_err(|why| Findings::refusal("the volfile", why))?;
+        let (volume, bricks) = volfile
+            .build_for_mount(&self.connections, &self.spawner)
+            .map_err(|why| Findings::refusal("the volfile", why))?;
         if let Err(why) = self.store.save_volfile(text) {
             tracing::warn!(%why, "cannot store the new volfile with the supervisor; a restarted daemon would use the old one");
         }

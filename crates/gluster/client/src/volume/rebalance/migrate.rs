@@ -5,6 +5,7 @@ use std::time::Duration;
 use gluster_format::brick::PROTECT_WRITES;
 use gluster_format::fop::{LockCommand, LockKind};
 use gluster_format::iatt::Iatt;
+use gluster_format::lease::SHARD_XATTR_PREFIX;
 
 use super::RebalanceProgress;
 use super::copy::{copy, is_equal};
@@ -12,7 +13,7 @@ use super::open_file::OpenFile;
 use super::record::{MigrationRecord, Name, RECORD, ReplicaState};
 use crate::Errno;
 use crate::layout::LINK;
-use crate::replicate::{Loc, is_link};
+use crate::replicate::{Loc, Readable, is_link};
 use crate::volume::entry_ops::LINK_MODE;
 use crate::volume::migration::{PHASE_ONE_BITS, is_phase_one};
 use crate::volume::subvolume_inode::{
@@ -44,12 +45,21 @@ struct RelativeState {
 
 impl RelativeState {
     async fn of(file: SubvolumeInode<'_>) -> Result<Self, Errno> {
-        const SHARD: &str = "trusted.glusterfs.shard.";
-        let member = file.lookup().await?.readable.data.iter().next().ok_or(Errno::IO)?;
-        let replicas = file.replicas(&[&format!("{SHARD}*")]).await?;
-        let (attributes, mut shard) = replicas.into_iter().nth(member).ok_or(Errno::NOENT)?;
-        shard.retain(|key, _| key.starts_with(SHARD.as_bytes()));
-        Ok(Self { size: attributes.size, shard })
+        let readable: Readable = file.lookup().await?.readable;
+        let replicas = file.replicas(&[&format!("{SHARD_XATTR_PREFIX}*")]).await?;
+        let copy = |member: usize| replicas.get(member).ok_or(Errno::NOENT);
+        let size: u64 = copy(readable.data.iter().next().ok_or(Errno::IO)?)?.0.size;
+        let mut shard: Xattrs = Xattrs::new();
+        // Good copies differ after an interrupted update. Clients then use the largest size, which sorts last.
+        for member in readable.metadata.iter() {
+            let own =
+                copy(member)?.1.iter().filter(|(key, _)| key.starts_with(SHARD_XATTR_PREFIX.as_bytes()));
+            for (key, value) in own {
+                let kept: &mut Vec<u8> = shard.entry(key.clone()).or_default();
+                *kept = value.max(kept).clone();
+            }
+        }
+        Ok(Self { size, shard })
     }
 }
 

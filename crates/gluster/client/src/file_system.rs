@@ -1,0 +1,398 @@
+//! The top of the client's stack of layers: what a mount calls.
+
+use std::ops::Deref;
+use std::sync::Arc;
+
+use gluster_format::ROOT;
+use gluster_format::fop::LockRange;
+use gluster_format::iatt::Iatt;
+use gluster_format::lease::SHARD_XATTR_PREFIX;
+use gluster_format::rpc::Caller;
+
+use crate::shard::{SHARD_DIRECTORY, ShardedFile, Sharding};
+use crate::volume::DataTarget;
+use crate::{
+    Allocation, DirEntry, DirStream, Errno, Graph, Handle, Inode, ReadBytes, SetAttributes, Spawner, Volume,
+};
+
+/// A volume as applications see it, whether or not it is sharded.
+///
+/// It has a method for each operation that sharding changes. All others are the [`Volume`]'s, to which it
+/// dereferences. Self-heal and rebalance use the `Volume` alone, where shards are ordinary files.
+pub struct FileSystem {
+    volume: Arc<Volume>,
+    sharding: Option<Arc<Sharding>>,
+}
+
+impl Deref for FileSystem {
+    type Target = Volume;
+
+    fn deref(&self) -> &Volume {
+        &self.volume
+    }
+}
+
+// The sharding layer's futures are boxed, so that they do not enlarge those of an unsharded volume.
+impl FileSystem {
+    /// Puts the layers that `graph` has above DHT on top of `volume`, which was built from the same graph.
+    pub fn new(graph: &Graph, volume: Arc<Volume>, spawner: &Spawner) -> Self {
+        let sharding = graph
+            .shard
+            .clone()
+            .map(|options| Arc::new(Sharding::new(Arc::clone(&volume), options, spawner.clone())));
+        Self { volume, sharding }
+    }
+
+    async fn file<'a>(&'a self, target: DataTarget<'a>) -> Result<Option<ShardedFile<'a>>, Errno> {
+        let Some(sharding) = &self.sharding else { return Ok(None) };
+        sharding.file(target).await
+    }
+
+    async fn open_file<'a>(&'a self, handle: &'a Handle) -> Result<Option<ShardedFile<'a>>, Errno> {
+        self.file((&handle.inode, Some(handle))).await
+    }
+
+    async fn intact<'a>(&'a self, inode: &'a Arc<Inode>) -> Result<Option<ShardedFile<'a>>, Errno> {
+        let Some(sharding) = &self.sharding else { return Ok(None) };
+        sharding.intact_file(inode).await
+    }
+
+    async fn settle(&self, handle: &Handle) {
+        if let Some(sharding) = &self.sharding {
+            Box::pin(sharding.settle(&handle.inode)).await;
+        }
+    }
+
+    /// Resolves `name` in `parent`. On a sharded volume `/.shard` fails with EPERM.
+    ///
+    /// # Errors
+    /// Those of [`Volume::lookup`].
+    pub async fn lookup(
+        &self,
+        caller: &Caller<'_>,
+        parent: &Inode,
+        name: &[u8],
+    ) -> Result<(Arc<Inode>, Iatt), Errno> {
+        match &self.sharding {
+            Some(sharding) => Box::pin(sharding.lookup(caller, parent, name)).await,
+            None => self.volume.lookup(caller, parent, name).await,
+        }
+    }
+
+    /// Creates and opens a regular file. Without `O_EXCL`, opens an existing one.
+    ///
+    /// # Errors
+    /// Those of [`Volume::create`].
+    pub async fn create(
+        &self,
+        caller: &Caller<'_>,
+        parent: &Inode,
+        name: &[u8],
+        flags: u32,
+        mode: (u32, u32),
+    ) -> Result<(Arc<Handle>, Iatt), Errno> {
+        match &self.sharding {
+            Some(sharding) => Box::pin(sharding.create(caller, (parent, name), flags, mode)).await,
+            None => self.volume.create(caller, parent, name, flags, mode).await,
+        }
+    }
+
+    /// Creates a FIFO, socket, device or regular file without opening it.
+    ///
+    /// # Errors
+    /// Those of [`Volume::mknod`].
+    pub async fn mknod(
+        &self,
+        caller: &Caller<'_>,
+        parent: &Inode,
+        name: &[u8],
+        dev: u64,
+        mode: (u32, u32),
+    ) -> Result<(Arc<Inode>, Iatt), Errno> {
+        match &self.sharding {
+            Some(sharding) => Box::pin(sharding.mknod(caller, (parent, name), dev, mode)).await,
+            None => self.volume.mknod(caller, parent, name, dev, mode).await,
+        }
+    }
+
+    /// Removes the name of a non-directory. Shards are deleted in the background.
+    ///
+    /// # Errors
+    /// Those of [`Volume::unlink`].
+    pub async fn unlink(&self, caller: &Caller<'_>, parent: &Inode, name: &[u8]) -> Result<(), Errno> {
+        match &self.sharding {
+            Some(sharding) => Box::pin(sharding.unlink(caller, parent, name)).await,
+            None => self.volume.unlink(caller, parent, name).await,
+        }
+    }
+
+    /// Renames `old` to `new`, each a parent and a name, replacing any existing target.
+    ///
+    /// # Errors
+    /// Those of [`Volume::rename`].
+    pub async fn rename(
+        &self,
+        caller: &Caller<'_>,
+        old: (&Inode, &[u8]),
+        new: (&Inode, &[u8]),
+    ) -> Result<(), Errno> {
+        match &self.sharding {
+            Some(sharding) => Box::pin(sharding.rename(caller, old, new)).await,
+            None => self.volume.rename(caller, old, new).await,
+        }
+    }
+
+    /// Opens a file.
+    ///
+    /// # Errors
+    /// Those of [`Volume::open`].
+    pub async fn open(
+        &self,
+        caller: &Caller<'_>,
+        inode: Arc<Inode>,
+        flags: u32,
+    ) -> Result<Arc<Handle>, Errno> {
+        match &self.sharding {
+            Some(sharding) => Box::pin(sharding.open(caller, inode, flags)).await,
+            None => self.volume.open(caller, inode, flags).await,
+        }
+    }
+
+    /// Reopens a file that a dead process had open, and reclaims its POSIX locks.
+    ///
+    /// # Errors
+    /// Those of [`Volume::reclaim`].
+    pub async fn reclaim(
+        &self,
+        inode: Arc<Inode>,
+        flags: u32,
+        locks: &[LockRange<'static>],
+    ) -> Result<Arc<Handle>, Errno> {
+        match &self.sharding {
+            Some(sharding) => Box::pin(sharding.reclaim(inode, flags, locks)).await,
+            None => self.volume.reclaim(inode, flags, locks).await,
+        }
+    }
+
+    /// Creates a hard link to `inode`.
+    ///
+    /// # Errors
+    /// Those of [`Volume::link`].
+    pub async fn link(
+        &self,
+        caller: &Caller<'_>,
+        inode: &Arc<Inode>,
+        parent: &Inode,
+        name: &[u8],
+    ) -> Result<Iatt, Errno> {
+        match self.intact(inode).await? {
+            Some(sharded) => Box::pin(sharded.with_size(self.volume.link(caller, inode, parent, name))).await,
+            None => self.volume.link(caller, inode, parent, name).await,
+        }
+    }
+
+    /// Reads an inode's attributes.
+    ///
+    /// # Errors
+    /// Those of [`Volume::attributes`].
+    pub async fn attributes(&self, caller: &Caller<'_>, inode: &Arc<Inode>) -> Result<Iatt, Errno> {
+        match self.intact(inode).await? {
+            Some(sharded) => Box::pin(sharded.attributes()).await,
+            None => self.volume.attributes(caller, inode).await,
+        }
+    }
+
+    /// Changes an inode's mode, owner or times, and returns the new attributes.
+    ///
+    /// # Errors
+    /// Those of [`Volume::set_attributes`].
+    pub async fn set_attributes(
+        &self,
+        caller: &Caller<'_>,
+        inode: &Arc<Inode>,
+        changes: &SetAttributes,
+    ) -> Result<Iatt, Errno> {
+        match self.intact(inode).await? {
+            Some(sharded) => Box::pin(sharded.set_attributes(caller, changes)).await,
+            None => self.volume.set_attributes(caller, inode, changes).await,
+        }
+    }
+
+    /// Sets the size of a file that need not be open, and returns the new attributes.
+    ///
+    /// # Errors
+    /// Those of [`Volume::truncate`], and EIO if the file is damaged.
+    pub async fn truncate(&self, caller: &Caller<'_>, inode: &Arc<Inode>, size: u64) -> Result<Iatt, Errno> {
+        match self.file((inode, None)).await? {
+            Some(file) => Box::pin(file.truncate(caller, size)).await,
+            None => self.volume.truncate(caller, inode, size).await,
+        }
+    }
+
+    /// Sets the size of an open file, and returns the new attributes.
+    ///
+    /// # Errors
+    /// Those of [`Volume::truncate_open`], and EIO if the file is damaged.
+    pub async fn truncate_open(
+        &self,
+        caller: &Caller<'_>,
+        handle: &Handle,
+        size: u64,
+    ) -> Result<Iatt, Errno> {
+        match self.open_file(handle).await? {
+            Some(file) => Box::pin(file.truncate(caller, size)).await,
+            None => self.volume.truncate_open(caller, handle, size).await,
+        }
+    }
+
+    /// Reads `size` bytes at `offset`, or fewer at the end of the file.
+    ///
+    /// # Errors
+    /// Those of [`Volume::read`], and EIO if the file is damaged.
+    pub async fn read(
+        &self,
+        caller: &Caller<'_>,
+        handle: &Handle,
+        offset: u64,
+        size: u32,
+    ) -> Result<ReadBytes, Errno> {
+        match self.open_file(handle).await? {
+            Some(file) => Box::pin(file.read(caller, offset, size)).await,
+            None => self.volume.read(caller, handle, offset, size).await,
+        }
+    }
+
+    /// Writes `bytes` at `offset`, and returns the file's new attributes.
+    ///
+    /// # Errors
+    /// Those of [`Volume::write`], and EIO if the file is damaged.
+    pub async fn write(
+        &self,
+        caller: &Caller<'_>,
+        handle: &Handle,
+        offset: u64,
+        bytes: &[u8],
+    ) -> Result<Iatt, Errno> {
+        match self.open_file(handle).await? {
+            Some(file) => Box::pin(file.write(caller, offset, bytes)).await,
+            None => self.volume.write(caller, handle, offset, bytes).await,
+        }
+    }
+
+    /// Completes an append that a dead process had begun. Returns false if it has had no effect.
+    ///
+    /// # Errors
+    /// Those of [`Volume::finish_append`], and EIO if the file is damaged.
+    pub async fn finish_append(&self, handle: &Handle, offset: u64, bytes: &[u8]) -> Result<bool, Errno> {
+        match self.open_file(handle).await? {
+            Some(file) => Box::pin(file.finish_append(offset, bytes)).await,
+            None => self.volume.finish_append(handle, offset, bytes).await,
+        }
+    }
+
+    /// Allocates, deallocates or zeroes a byte range, as fallocate(2) does.
+    ///
+    /// # Errors
+    /// Those of [`Volume::allocate`], and EIO if the file is damaged.
+    pub async fn allocate(
+        &self,
+        caller: &Caller<'_>,
+        handle: &Handle,
+        what: Allocation,
+        range: (u64, u64),
+    ) -> Result<(), Errno> {
+        match self.open_file(handle).await? {
+            Some(file) => Box::pin(file.allocate(caller, what, range)).await,
+            None => self.volume.allocate(caller, handle, what, range).await,
+        }
+    }
+
+    /// Finds the next data or hole at or after `offset`.
+    ///
+    /// # Errors
+    /// Those of [`Volume::seek`], and EIO if the file is damaged.
+    pub async fn seek(
+        &self,
+        caller: &Caller<'_>,
+        handle: &Handle,
+        offset: u64,
+        finds_hole: bool,
+    ) -> Result<u64, Errno> {
+        match self.open_file(handle).await? {
+            Some(file) => Box::pin(file.seek(caller, offset, finds_hole)).await,
+            None => self.volume.seek(caller, handle, offset, finds_hole).await,
+        }
+    }
+
+    /// Makes a file's completed writes durable.
+    ///
+    /// # Errors
+    /// Those of [`Volume::fsync`], and EIO if the file is damaged.
+    pub async fn fsync(&self, caller: &Caller<'_>, handle: &Handle, data_only: bool) -> Result<(), Errno> {
+        match self.open_file(handle).await? {
+            Some(file) => Box::pin(file.fsync(caller, data_only)).await,
+            None => self.volume.fsync(caller, handle, data_only).await,
+        }
+    }
+
+    /// Handles close(2).
+    ///
+    /// # Errors
+    /// Those of [`Volume::flush`].
+    pub async fn flush(&self, caller: &Caller<'_>, handle: &Handle) -> Result<(), Errno> {
+        self.settle(handle).await;
+        self.volume.flush(caller, handle).await
+    }
+
+    /// Ends the transactions that this client keeps open on a file, before a graph switch or an upgrade.
+    pub async fn release_eager_lock(&self, handle: &Handle) {
+        self.settle(handle).await;
+        self.volume.release_eager_lock(handle).await;
+    }
+
+    /// Closes an open file on the bricks.
+    pub async fn release(&self, handle: &Handle) {
+        match &self.sharding {
+            Some(sharding) => Box::pin(sharding.release(handle)).await,
+            None => self.volume.release(handle).await,
+        }
+    }
+
+    /// Sets an xattr, or removes it if `value` is `None`.
+    ///
+    /// # Errors
+    /// Those of [`Volume::set_xattr`].
+    pub async fn set_xattr(
+        &self,
+        caller: &Caller<'_>,
+        inode: &Inode,
+        name: &[u8],
+        value: Option<&[u8]>,
+        flags: u32,
+    ) -> Result<(), Errno> {
+        if self.sharding.is_some() && name.starts_with(SHARD_XATTR_PREFIX.as_bytes()) {
+            return Err(Errno::PERM);
+        }
+        self.volume.set_xattr(caller, inode, name, value, flags).await
+    }
+
+    /// Opens a directory stream.
+    ///
+    /// # Errors
+    /// ENOTDIR if the inode is not a directory.
+    pub fn open_dir(&self, directory: Arc<Inode>) -> Result<DirStream, Errno> {
+        let has_shards: bool = self.sharding.is_some() && directory.gfid == ROOT;
+        let listing: DirStream = self.volume.open_dir(directory)?;
+        Ok(if has_shards { listing.hiding(SHARD_DIRECTORY.name) } else { listing })
+    }
+
+    /// The inode and attributes of a listed entry, if they can be trusted without a lookup.
+    pub fn resolve_entry(&self, named: &DirEntry) -> Option<(Arc<Inode>, Iatt)> {
+        let inode: Arc<Inode> = self.volume.inode_of_entry(named)?;
+        let attributes: Iatt = match &self.sharding {
+            Some(sharding) => sharding.attributes_of_entry(&inode, named)?,
+            None => named.attributes.clone(),
+        };
+        Some((inode, attributes))
+    }
+}

@@ -1,0 +1,85 @@
+//! Sharding (`features/shard`): stores a large file as blocks that DHT places, and AFR heals, separately.
+//!
+//! The first block is in the *base file*, which has the file's names and attributes. Block N is the *shard*
+//! `/.shard/GFID.N`. A missing or short block reads as zeros. The base file's xattrs hold the block size and the
+//! size of the whole file.
+//!
+//! *Invariants:*
+//! - A write is acknowledged only when every replica that is not blamed records a size that covers it.
+//! - The size changes only under the *size lock*, an INODELK on the base file that upstream takes to unlink it.
+//! - Data is written before the size covers it, and removed before the size shrinks.
+//! - Shard N is created only once the size has reached its start, so the size tells which shards may exist.
+//! - Shards are deleted only when no brick has the base file, linked or open.
+
+mod deletion;
+mod file;
+mod format;
+mod namespace;
+mod read;
+mod shards;
+mod state;
+mod sync;
+mod write;
+
+use std::num::NonZeroUsize;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use gluster_format::volfile;
+
+use crate::dht_options::parse_size;
+use crate::{Spawner, Volume};
+
+pub(crate) use file::ShardedFile;
+pub(crate) use format::{SHARD_DIRECTORY, XATTRS};
+pub(crate) use state::FileState;
+
+/// The options of `features/shard`.
+#[derive(Clone, Debug)]
+pub(crate) struct ShardOptions {
+    /// The translator's name, which is the domain of its locks.
+    domain: String,
+    /// `shard-block-size`, for new files.
+    block_size: u64,
+    /// `shard-lru-limit`: how many resolved shards are cached.
+    cached_max: NonZeroUsize,
+    /// `shard-deletion-rate`: how many shards are deleted in parallel.
+    deletion_rate: NonZeroUsize,
+}
+
+impl ShardOptions {
+    /// Reads the translator's options. Fails with the name of an invalid one.
+    pub fn new(translator: &volfile::Volume) -> Result<Self, &'static str> {
+        const BLOCK_SIZE: &str = "shard-block-size";
+        let count =
+            |key: &'static str, default: &str| translator.get(key).unwrap_or(default).parse().or(Err(key));
+        let block_size: Option<u64> = parse_size(translator.get(BLOCK_SIZE).unwrap_or("64MB"));
+        Ok(Self {
+            domain: translator.name.clone(),
+            block_size: block_size
+                .filter(|size| (1..=format::BLOCK_SIZE_MAX).contains(size))
+                .ok_or(BLOCK_SIZE)?,
+            cached_max: count("shard-lru-limit", "16384")?,
+            deletion_rate: count("shard-deletion-rate", "100")?,
+        })
+    }
+}
+
+/// The sharding layer of one graph. It calls [`Volume`] as root for everything in `/.shard`.
+pub(crate) struct Sharding {
+    volume: Arc<Volume>,
+    options: ShardOptions,
+    spawner: Spawner,
+    cache: Mutex<shards::ShardCache>,
+    deleter: Mutex<deletion::Deleter>,
+}
+
+impl Sharding {
+    pub fn new(volume: Arc<Volume>, options: ShardOptions, spawner: Spawner) -> Self {
+        let cache: shards::ShardCache = shards::ShardCache::new(options.cached_max);
+        Self { volume, options, spawner, cache: cache.into(), deleter: Mutex::default() }
+    }
+}
+
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,206 @@
+//! Operations on the names of a sharded volume: lookup, create, open, unlink and rename.
+
+use std::sync::Arc;
+
+use gluster_format::ROOT;
+use gluster_format::dict::Dict;
+use gluster_format::fop::LockRange;
+use gluster_format::iatt::Iatt;
+use gluster_format::rpc::Caller;
+
+use super::Sharding;
+use super::file::SizeLock;
+use super::format::{Geometry, SHARD_DIRECTORY};
+use super::state::{FileState, Storage};
+use crate::handle::{Handle, O_APPEND, O_TRUNC};
+use crate::inode::{FILE, Inode};
+use crate::volume::{CREATION_FLAGS, Expected, create_or_open, optional};
+use crate::{DirEntry, Errno};
+
+/// How often an unlink or rename restarts because another client has changed its names.
+const ATTEMPTS_MAX: usize = 16;
+
+impl Sharding {
+    /// Fails with EPERM for `/.shard`, as upstream does. The kernel looks a name up before any other use.
+    pub async fn lookup(
+        self: &Arc<Self>,
+        caller: &Caller<'_>,
+        parent: &Inode,
+        name: &[u8],
+    ) -> Result<(Arc<Inode>, Iatt), Errno> {
+        if parent.gfid == ROOT && name == SHARD_DIRECTORY.name {
+            return Err(Errno::PERM);
+        }
+        self.start_deleter();
+        let (inode, mut attributes): (Arc<Inode>, Iatt) = self.volume.lookup(caller, parent, name).await?;
+        let path = || format!("{}/{}", self.volume.describe_directory(parent.gfid), name.escape_ascii());
+        if inode.kind == FILE
+            && let Storage::Sharded(geometry) = self.learn(&inode, &inode.requested_xattrs(), path)
+        {
+            attributes = FileState::of(&inode).attributes(attributes, &geometry);
+        }
+        Ok((inode, attributes))
+    }
+
+    /// The attributes of a listed entry, unless only a lookup can tell. They come from one replica, so nothing
+    /// is learned from them.
+    pub fn attributes_of_entry(&self, inode: &Inode, named: &DirEntry) -> Option<Iatt> {
+        let attributes: Iatt = named.attributes.clone();
+        if inode.kind != FILE {
+            return Some(attributes);
+        }
+        match self.decode(&named.requested).ok().filter(|_| !named.is_leased)? {
+            Some(geometry) => Some(FileState::of(inode).attributes(attributes, &geometry)),
+            None => Some(attributes),
+        }
+    }
+
+    pub async fn create(
+        self: &Arc<Self>,
+        caller: &Caller<'_>,
+        (parent, name): (&Inode, &[u8]),
+        flags: u32,
+        mode: (u32, u32),
+    ) -> Result<(Arc<Handle>, Iatt), Errno> {
+        let geometry: Geometry = Geometry::new(self.options.block_size, 0);
+        let xdata: &Dict<'static> = &geometry.xdata();
+        let create = || async move {
+            let (handle, attributes) =
+                self.volume.create_new(caller, parent, name, flags & !O_APPEND, mode, xdata).await?;
+            handle.withhold_flags(flags & O_APPEND);
+            FileState::of(&handle.inode).note_created(geometry);
+            Ok((handle, Iatt { blocks: 0, ..attributes }))
+        };
+        let open = || async move {
+            let (inode, mut attributes): (Arc<Inode>, Iatt) = self.lookup(caller, parent, name).await?;
+            if flags & O_TRUNC != 0 {
+                attributes = match self.file((&inode, None)).await? {
+                    Some(file) => file.truncate(caller, 0).await?,
+                    None => self.volume.truncate(caller, &inode, 0).await?,
+                };
+            }
+            Ok((self.open(caller, inode, flags & !CREATION_FLAGS).await?, attributes))
+        };
+        create_or_open(flags, create, open).await
+    }
+
+    pub async fn mknod(
+        &self,
+        caller: &Caller<'_>,
+        (parent, name): (&Inode, &[u8]),
+        dev: u64,
+        mode: (u32, u32),
+    ) -> Result<(Arc<Inode>, Iatt), Errno> {
+        // Upstream gives special files the xattrs too.
+        let geometry: Geometry = Geometry::new(self.options.block_size, 0);
+        let (inode, attributes) =
+            self.volume.mknod_with(caller, parent, name, dev, mode, &geometry.xdata()).await?;
+        FileState::of(&inode).note_created(geometry);
+        Ok((inode, attributes))
+    }
+
+    /// A sharded file is opened on the bricks without `O_APPEND`, which would apply to its first block.
+    pub async fn open(
+        self: &Arc<Self>,
+        caller: &Caller<'_>,
+        inode: Arc<Inode>,
+        flags: u32,
+    ) -> Result<Arc<Handle>, Errno> {
+        let Some(file) = self.file((&inode, None)).await? else {
+            return self.volume.open(caller, inode, flags).await;
+        };
+        file.state.note_opened();
+        let handle: Arc<Handle> =
+            self.volume.open(caller, Arc::clone(&inode), flags & !(O_APPEND | O_TRUNC)).await?;
+        handle.withhold_flags(flags & O_APPEND);
+        if flags & O_TRUNC != 0
+            && let Err(errno) = Box::pin(file.truncate(caller, 0)).await
+        {
+            self.volume.release(&handle).await;
+            return Err(errno);
+        }
+        Ok(handle)
+    }
+
+    pub async fn reclaim(
+        self: &Arc<Self>,
+        inode: Arc<Inode>,
+        flags: u32,
+        locks: &[LockRange<'static>],
+    ) -> Result<Arc<Handle>, Errno> {
+        let withheld: u32 = self.file((&inode, None)).await?.map_or(0, |_| flags & O_APPEND);
+        let handle: Arc<Handle> = self.volume.reclaim(inode, flags & !withheld, locks).await?;
+        handle.withhold_flags(withheld);
+        Ok(handle)
+    }
+
+    pub async fn release(self: &Arc<Self>, handle: &Handle) {
+        self.settle(&handle.inode).await;
+        self.volume.release(handle).await;
+        if FileState::of(&handle.inode).has_marker() {
+            self.wake_deleter();
+        }
+    }
+
+    pub async fn unlink(
+        self: &Arc<Self>,
+        caller: &Caller<'_>,
+        parent: &Inode,
+        name: &[u8],
+    ) -> Result<(), Errno> {
+        for _ in 0..ATTEMPTS_MAX {
+            let (inode, _) = self.lookup(caller, parent, name).await?;
+            let unlink =
+                self.volume.unlink_expected(caller, parent, name, Expected::Exactly(Some(inode.gfid)));
+            match self.remove_name(&inode, parent, Box::pin(unlink)).await {
+                Err(Errno::AGAIN) => {}
+                done => return done,
+            }
+        }
+        Err(Errno::STALE)
+    }
+
+    pub async fn rename(
+        self: &Arc<Self>,
+        caller: &Caller<'_>,
+        old: (&Inode, &[u8]),
+        new: (&Inode, &[u8]),
+    ) -> Result<(), Errno> {
+        for _ in 0..ATTEMPTS_MAX {
+            let target: Option<Arc<Inode>> =
+                optional(self.lookup(caller, new.0, new.1).await)?.map(|found| found.0);
+            let expected: Expected = Expected::Exactly(target.as_ref().map(|target| target.gfid));
+            let rename = Box::pin(self.volume.rename_expected(caller, old, new, expected));
+            let done: Result<(), Errno> = match &target {
+                Some(target) => self.remove_name(target, new.0, rename).await,
+                None => rename.await,
+            };
+            if done != Err(Errno::AGAIN) {
+                return done;
+            }
+        }
+        Err(Errno::STALE)
+    }
+
+    /// Runs `removal`, which removes a name of `inode` from `parent`, and has the shards deleted if that was the
+    /// last. Fails with EAGAIN if the inode has disappeared.
+    async fn remove_name(
+        self: &Arc<Self>,
+        inode: &Arc<Inode>,
+        parent: &Inode,
+        removal: impl Future<Output = Result<(), Errno>>,
+    ) -> Result<(), Errno> {
+        let Some(file) = optional(self.intact_file(inode).await)?.ok_or(Errno::AGAIN)? else {
+            return removal.await;
+        };
+        let locked: SizeLock<'_> = optional(file.lock().await)?.ok_or(Errno::AGAIN)?;
+        let geometry: Geometry = locked.base.geometry;
+        // The link count is not consulted, because a rename between subvolumes raises it for a moment.
+        let done: Result<(), Errno> = if geometry.shards().is_empty() {
+            removal.await
+        } else {
+            Box::pin(self.remove_with_marker(inode, geometry, parent.gfid, removal)).await
+        };
+        file.unlock(locked, done).await.map(drop)
+    }
+}

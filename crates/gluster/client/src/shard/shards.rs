@@ -1,0 +1,324 @@
+//! Finds, creates and removes the files in `/.shard`.
+
+use std::num::NonZeroUsize;
+use std::ops::Range;
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+use gluster_format::iatt::Iatt;
+use gluster_format::rpc::Caller;
+use gluster_format::{Gfid, ROOT};
+use lru::LruCache;
+use rustc_hash::FxBuildHasher;
+
+use super::format::{InternalDirectory, SHARD_DIRECTORY, marker_name, shard_name};
+use super::{ShardedFile, Sharding, locked};
+use crate::inode::{FILE, Inode};
+use crate::volume::optional;
+use crate::{DirEntry, DirStream, Errno, LogicalTime, Volume};
+
+/// How often an operation restarts because another client has created or removed a shard.
+const ATTEMPTS_MAX: usize = 8;
+/// The most shards that are looked up one by one. For more, `/.shard` is listed, since a sparse file can have
+/// room for 2^41 shards.
+const PROBED_MAX: u64 = 65_536;
+/// How many shards an operation on a whole file works on in parallel.
+pub(super) const PARALLEL_MAX: usize = 64;
+
+struct CachedShard {
+    inode: Arc<Inode>,
+    /// When the lookup began, and the transport's epoch then.
+    resolved: (LogicalTime, u64),
+}
+
+/// The internal directories, and the most recently used shards by file and index.
+///
+/// An entry may be outdated: another client's truncation removes shards, and a later write creates them with
+/// new gfids. A call on the old gfid then fails, and the name is resolved again.
+pub(super) struct ShardCache {
+    directories: Vec<Arc<Inode>>,
+    shards: LruCache<(Gfid, u64), CachedShard, FxBuildHasher>,
+    shards_max: NonZeroUsize,
+}
+
+impl ShardCache {
+    pub fn new(shards_max: NonZeroUsize) -> Self {
+        // Not `LruCache::new`, which allocates for the limit at once.
+        Self { directories: Vec::new(), shards: LruCache::unbounded_with_hasher(FxBuildHasher), shards_max }
+    }
+
+    fn directory(&self, gfid: Gfid) -> Option<Arc<Inode>> {
+        self.directories.iter().find(|known| known.gfid == gfid).cloned()
+    }
+
+    fn insert(&mut self, key: (Gfid, u64), shard: CachedShard) {
+        self.shards.put(key, shard);
+        if self.shards.len() > self.shards_max.get() {
+            self.shards.pop_lru();
+        }
+    }
+
+    pub fn peek(&self, file: Gfid, index: u64) -> Option<Arc<Inode>> {
+        self.shards.peek(&(file, index)).map(|shard| Arc::clone(&shard.inode))
+    }
+}
+
+/// The first error among the results of operations that ran in parallel, or all their values.
+pub(super) fn all<T>(results: Vec<Result<T, Errno>>) -> Result<Vec<T>, Errno> {
+    results.into_iter().collect()
+}
+
+impl Sharding {
+    /// Returns `/.shard` or its marker directory, or `None` if it does not exist and `creates` is false.
+    pub(super) async fn directory(
+        &self,
+        wanted: InternalDirectory,
+        creates: bool,
+    ) -> Result<Option<Arc<Inode>>, Errno> {
+        let root: &Caller<'_> = &Caller::default();
+        let known: Option<Arc<Inode>> = locked(&self.cache).directory(ROOT);
+        let mut directory: Arc<Inode> = match known {
+            Some(known) => known,
+            None => self.keep_directory(Box::pin(self.volume.root(root)).await?.0),
+        };
+        for step in [SHARD_DIRECTORY, wanted] {
+            let known: Option<Arc<Inode>> = locked(&self.cache).directory(step.gfid);
+            directory = match known {
+                Some(known) => known,
+                None => match Box::pin(self.find_directory(&directory, step, creates)).await? {
+                    Some(found) => self.keep_directory(found),
+                    None => return Ok(None),
+                },
+            };
+        }
+        Ok(Some(directory))
+    }
+
+    fn keep_directory(&self, directory: Arc<Inode>) -> Arc<Inode> {
+        let known: &mut Vec<Arc<Inode>> = &mut locked(&self.cache).directories;
+        known.retain(|other| other.gfid != directory.gfid);
+        known.push(Arc::clone(&directory));
+        directory
+    }
+
+    /// Forgets the internal directories after an error that says that a brick lacks them. Their next lookup
+    /// creates them on new subvolumes, or finds that a power failure has undone their creation.
+    pub(super) fn check_directories<T>(&self, outcome: Result<T, Errno>) -> Result<T, Errno> {
+        if matches!(outcome, Err(Errno::NOENT | Errno::STALE)) {
+            locked(&self.cache).directories.clear();
+        }
+        outcome
+    }
+
+    async fn find_directory(
+        &self,
+        parent: &Inode,
+        wanted: InternalDirectory,
+        creates: bool,
+    ) -> Result<Option<Arc<Inode>>, Errno> {
+        let root: &Caller<'_> = &Caller::default();
+        let found = match self.volume.lookup(root, parent, wanted.name).await {
+            Err(Errno::NOENT) if !creates => return Ok(None),
+            Err(Errno::NOENT) => {
+                match self.volume.mkdir_as(root, parent, wanted.name, (0o755, 0), wanted.gfid).await {
+                    Err(Errno::EXIST) => self.volume.lookup(root, parent, wanted.name).await,
+                    made => made,
+                }
+            }
+            found => found,
+        };
+        let (inode, _) = self.check_directories(found)?;
+        if !inode.is_directory() || inode.gfid != wanted.gfid {
+            tracing::error!(path = wanted.path, "the directory for shards has the wrong type or gfid");
+            return Err(Errno::IO);
+        }
+        Ok(Some(inode))
+    }
+
+    /// Looks up a shard by name. Returns `None` only if every subvolume has said that it lacks it.
+    pub(super) async fn lookup_shard(
+        &self,
+        file: Gfid,
+        index: u64,
+    ) -> Result<Option<(Arc<Inode>, Iatt)>, Errno> {
+        let name: String = shard_name(file, index);
+        for _ in 0..ATTEMPTS_MAX {
+            let Some(directory) = self.directory(SHARD_DIRECTORY, false).await? else { return Ok(None) };
+            match self.volume.lookup(&Caller::default(), &directory, name.as_bytes()).await {
+                Err(Errno::NOENT) => return Ok(None),
+                stale @ Err(Errno::STALE) => drop(self.check_directories(stale)),
+                found => return found.map(Some),
+            }
+        }
+        Err(Errno::STALE)
+    }
+
+    /// Passes the name of each entry of an internal directory to `take`. Fails with ENOTCONN if some may be missing.
+    pub(super) async fn list(&self, directory: Arc<Inode>, mut take: impl FnMut(&[u8])) -> Result<(), Errno> {
+        let epoch: u64 = self.volume.transport().epoch();
+        let listing: DirStream = self.volume.open_dir(directory)?;
+        let (mut count, mut more): (u64, Result<bool, Errno>) = (0, Ok(true));
+        while more == Ok(true) {
+            let next: u64 = count;
+            let take = |_, named: &DirEntry| {
+                take(&named.name);
+                count += 1;
+                true
+            };
+            more = self.volume.read_dir(&Caller::default(), &listing, next, take).await;
+        }
+        self.volume.close_dir(&listing).await;
+        self.check_directories(more)?;
+        let is_whole: bool =
+            self.volume.transport().epoch() == epoch && self.volume.unavailable_subvolumes().is_empty();
+        if is_whole { Ok(()) } else { Err(Errno::NOTCONN) }
+    }
+
+    /// The indices in `range` for which the file may have a block.
+    pub(super) async fn candidates(&self, file: Gfid, range: Range<u64>) -> Result<Vec<u64>, Errno> {
+        if range.end.saturating_sub(range.start) <= PROBED_MAX {
+            return Ok(range.collect());
+        }
+        let mut found: Vec<u64> = Vec::from_iter(range.contains(&0).then_some(0));
+        let Some(directory) = self.directory(SHARD_DIRECTORY, false).await? else { return Ok(found) };
+        let prefix: String = marker_name(file) + ".";
+        let index = |name: &[u8]| str::from_utf8(name.strip_prefix(prefix.as_bytes())?).ok()?.parse().ok();
+        let take = |name: &[u8]| found.extend(index(name).filter(|index: &u64| range.contains(index)));
+        Box::pin(self.list(directory, take)).await?;
+        Ok(found)
+    }
+
+    /// Removes a file's shards with indices in `range`. Returns how many 512-byte blocks they had, or `None` if
+    /// there were no shards.
+    pub(super) async fn remove_shards(&self, file: Gfid, range: Range<u64>) -> Result<Option<u64>, Errno> {
+        let mut freed: Option<u64> = None;
+        for batch in self.candidates(file, range).await?.rchunks(self.options.deletion_rate.get()) {
+            let removed = all(join_all(batch.iter().map(|index| self.remove_shard(file, *index))).await)?;
+            freed = removed.into_iter().flatten().chain(freed).reduce(u64::saturating_add);
+        }
+        Ok(freed)
+    }
+
+    async fn remove_shard(&self, file: Gfid, index: u64) -> Result<Option<u64>, Errno> {
+        locked(&self.cache).shards.pop(&(file, index));
+        let Some((shard, attributes)) = self.lookup_shard(file, index).await? else { return Ok(None) };
+        let Some(directory) = self.directory(SHARD_DIRECTORY, false).await? else { return Ok(None) };
+        // The post-op would fail once the shard is gone.
+        self.volume.release_eager_lock_of(&shard).await;
+        let removed =
+            self.volume.unlink(&Caller::default(), &directory, shard_name(file, index).as_bytes()).await;
+        match removed {
+            Err(Errno::NOENT) => Ok(None),
+            removed => removed.map(|()| Some(attributes.blocks)),
+        }
+    }
+}
+
+/// What an operation does to one block: the base file or a shard.
+pub(super) trait BlockOperation {
+    type Output;
+
+    /// Whether a missing shard is created.
+    fn creates(&self) -> bool;
+
+    /// Fails with ENOENT or ESTALE if the shard has been removed.
+    fn run(
+        &self,
+        volume: &Volume,
+        caller: &Caller<'_>,
+        target: crate::volume::DataTarget<'_>,
+    ) -> impl Future<Output = Result<Self::Output, Errno>>;
+}
+
+impl ShardedFile<'_> {
+    /// Runs an operation on block `index`. Returns the block's gfid with the result, or `None` if there is no
+    /// such shard.
+    pub(super) async fn on_block<O: BlockOperation>(
+        &self,
+        caller: &Caller<'_>,
+        index: u64,
+        operation: &O,
+    ) -> Result<Option<(Gfid, O::Output)>, Errno> {
+        if index == 0 {
+            return Ok(Some((
+                self.inode.gfid,
+                operation.run(self.volume, caller, (self.inode, self.handle)).await?,
+            )));
+        }
+        if self.handle.is_some_and(crate::Handle::has_lost_locks) {
+            return Err(Errno::BADFD);
+        }
+        for _ in 0..ATTEMPTS_MAX {
+            let shard: Arc<Inode> = match self.cached_shard(index) {
+                Some(shard) => shard,
+                None => match Box::pin(self.resolve_shard(index, operation.creates())).await? {
+                    Some(shard) => shard,
+                    None => return Ok(None),
+                },
+            };
+            if let Some(done) =
+                optional(operation.run(self.volume, &Caller::default(), (&shard, None)).await)?
+            {
+                return Ok(Some((shard.gfid, done)));
+            }
+            locked(&self.sharding.cache).shards.pop(&(self.inode.gfid, index));
+        }
+        Err(Errno::STALE)
+    }
+
+    /// A shard is resolved again after a reconnect, when a stale brick may have a removed shard. It is also after
+    /// each open, because without leases only a lookup shows that another client has left a replica stale.
+    fn cached_shard(&self, index: u64) -> Option<Arc<Inode>> {
+        let (opened_at, epoch): (LogicalTime, u64) =
+            (self.state.opened_at(), self.volume.transport().epoch());
+        let cache: &mut ShardCache = &mut locked(&self.sharding.cache);
+        let shard: &CachedShard = cache.shards.get(&(self.inode.gfid, index))?;
+        (shard.resolved.0 > opened_at && shard.resolved.1 == epoch).then(|| Arc::clone(&shard.inode))
+    }
+
+    async fn resolve_shard(&self, index: u64, creates: bool) -> Result<Option<Arc<Inode>>, Errno> {
+        for _ in 0..ATTEMPTS_MAX {
+            let resolved: (LogicalTime, u64) = (LogicalTime::now(), self.volume.transport().epoch());
+            let inode: Arc<Inode> = match self.lookup_shard(index).await? {
+                Some((inode, _)) => inode,
+                None if !creates => return Ok(None),
+                None => match self.create_shard(index).await? {
+                    Some(inode) => inode,
+                    None => continue,
+                },
+            };
+            let shard: CachedShard = CachedShard { inode: Arc::clone(&inode), resolved };
+            locked(&self.sharding.cache).insert((self.inode.gfid, index), shard);
+            return Ok(Some(inode));
+        }
+        Err(Errno::STALE)
+    }
+
+    /// Looks up a shard by name. Fails with EIO if it cannot be a block of this file.
+    pub(super) async fn lookup_shard(&self, index: u64) -> Result<Option<(Arc<Inode>, Iatt)>, Errno> {
+        let found: Option<(Arc<Inode>, Iatt)> = self.sharding.lookup_shard(self.inode.gfid, index).await?;
+        let damage: &str = match &found {
+            Some((inode, _)) if inode.kind != FILE => "it is not a regular file",
+            Some((_, attributes)) if attributes.size > self.hint.block_size => {
+                "it is larger than the block size"
+            }
+            _ => return Ok(found),
+        };
+        let path: String = format!("{}/{}", SHARD_DIRECTORY.path, shard_name(self.inode.gfid, index));
+        tracing::error!(path, damage, "a shard is damaged; it cannot be read or written");
+        Err(Errno::IO)
+    }
+
+    /// Returns `None` if the caller has to look the shard up again.
+    async fn create_shard(&self, index: u64) -> Result<Option<Arc<Inode>>, Errno> {
+        // This also keeps a file that no longer exists from getting new shards.
+        let mode: u32 = FILE | Volume::permissions(&self.base().await?.inspection.attributes);
+        let directory: Arc<Inode> = self.sharding.directory(SHARD_DIRECTORY, true).await?.ok_or(Errno::IO)?;
+        let name: String = shard_name(self.inode.gfid, index);
+        let made = self.volume.mknod(&Caller::default(), &directory, name.as_bytes(), 0, (mode, 0)).await;
+        match self.sharding.check_directories(made) {
+            Err(Errno::EXIST | Errno::NOENT | Errno::STALE) => Ok(None),
+            made => Ok(Some(made?.0)),
+        }
+    }
+}

@@ -1,0 +1,181 @@
+//! What this client remembers about a regular file on a sharded volume.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex};
+
+use gluster_format::iatt::Iatt;
+
+use super::format::Geometry;
+use super::locked;
+use crate::LogicalTime;
+use crate::inode::Inode;
+
+/// The most shards per file that are tracked individually.
+const TRACKED_MAX: usize = 65_536;
+
+/// How a file is stored, as last seen.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub(super) enum Storage {
+    #[default]
+    Unknown,
+    /// The file was created while sharding was off, and stays in one piece.
+    Whole,
+    /// The sizes are a hint: another client may have changed them since.
+    Sharded(Geometry),
+    Damaged,
+}
+
+/// Changes to the base file's attributes that follow from writes to shards, and that are stored with a delay.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub(super) struct Delayed {
+    pub blocks: i64,
+    pub mtime: Option<(i64, u32)>,
+}
+
+/// What the next fsync has to flush, apart from the base file.
+#[derive(Debug, Default)]
+pub(super) struct Unsynced {
+    pub shards: BTreeSet<u64>,
+    /// Shards have been removed, which only an fsync of their directory makes durable.
+    pub has_removals: bool,
+    /// The other fields are complete. They are not for a file that another client, or an earlier process of
+    /// this one, may have written.
+    pub is_tracked: bool,
+}
+
+#[derive(Debug, Default)]
+struct Fields {
+    storage: Storage,
+    opened_at: LogicalTime,
+    delayed: Delayed,
+    has_timer: bool,
+    unsynced: Unsynced,
+    /// The shards written since the last close, on which this client may hold an eager lock.
+    written: BTreeSet<u64>,
+    has_marker: bool,
+}
+
+/// The sharding layer's context of an inode.
+#[derive(Debug, Default)]
+pub(crate) struct FileState {
+    fields: Mutex<Fields>,
+    /// Queues this client's updates of the base file, so that they do not contend on the bricks.
+    pub(super) updating: futures_util::lock::Mutex<()>,
+    /// Keeps an fsync from returning while another is still flushing the shards that it took.
+    pub(super) syncing: futures_util::lock::Mutex<()>,
+}
+
+impl FileState {
+    pub(super) fn of(inode: &Inode) -> &Arc<Self> {
+        inode.shard.get_or_init(Arc::default)
+    }
+
+    pub(super) fn storage(&self) -> Storage {
+        locked(&self.fields).storage
+    }
+
+    /// Returns the previous value.
+    pub(super) fn set_storage(&self, storage: Storage) -> Storage {
+        std::mem::replace(&mut locked(&self.fields).storage, storage)
+    }
+
+    pub(super) fn note_created(&self, geometry: Geometry) {
+        let fields: &mut Fields = &mut locked(&self.fields);
+        (fields.storage, fields.unsynced.is_tracked) = (Storage::Sharded(geometry), true);
+    }
+
+    pub(super) fn note_opened(&self) {
+        locked(&self.fields).opened_at = LogicalTime::now();
+    }
+
+    pub(super) fn opened_at(&self) -> LogicalTime {
+        locked(&self.fields).opened_at
+    }
+
+    pub(super) fn note_marker(&self) {
+        locked(&self.fields).has_marker = true;
+    }
+
+    /// Whether this client has created a marker for the file.
+    pub(super) fn has_marker(&self) -> bool {
+        locked(&self.fields).has_marker
+    }
+
+    /// Records that block `index` was changed at the time `now`, and has gained `blocks`.
+    pub(super) fn note_change(&self, index: u64, blocks: i64, now: (i64, u32)) {
+        let fields: &mut Fields = &mut locked(&self.fields);
+        fields.delayed.blocks = fields.delayed.blocks.saturating_add(blocks);
+        // The bricks update the base file's time themselves.
+        fields.delayed.mtime = (index > 0).then_some(now);
+        if index == 0 {
+            return;
+        }
+        if fields.unsynced.shards.len() < TRACKED_MAX {
+            fields.unsynced.shards.insert(index);
+        } else {
+            fields.unsynced.is_tracked = false;
+        }
+        // An eager lock that is not tracked ends when it has been idle for a second.
+        if fields.written.len() < TRACKED_MAX {
+            fields.written.insert(index);
+        }
+    }
+
+    pub(super) fn note_removals(&self) {
+        locked(&self.fields).unsynced.has_removals = true;
+    }
+
+    pub(super) fn delayed(&self) -> Delayed {
+        locked(&self.fields).delayed
+    }
+
+    pub(super) fn delay(&self, change: Delayed) {
+        let delayed: &mut Delayed = &mut locked(&self.fields).delayed;
+        delayed.blocks = delayed.blocks.saturating_add(change.blocks);
+        delayed.mtime = change.mtime.or(delayed.mtime);
+    }
+
+    /// Records that `stored` no longer has to be stored.
+    pub(super) fn note_stored(&self, stored: Delayed) {
+        let delayed: &mut Delayed = &mut locked(&self.fields).delayed;
+        delayed.blocks = delayed.blocks.saturating_sub(stored.blocks);
+        delayed.mtime.take_if(|mtime| Some(*mtime) == stored.mtime);
+    }
+
+    /// Whether the caller has to start the timer that stores the delayed changes.
+    pub(super) fn needs_timer(&self) -> bool {
+        let fields: &mut Fields = &mut locked(&self.fields);
+        fields.delayed != Delayed::default() && !std::mem::replace(&mut fields.has_timer, true)
+    }
+
+    pub(super) fn note_timer_expired(&self) {
+        locked(&self.fields).has_timer = false;
+    }
+
+    /// Takes what has to be flushed. If that fails, call [`Self::note_sync_failed`].
+    pub(super) fn take_unsynced(&self) -> Unsynced {
+        std::mem::replace(
+            &mut locked(&self.fields).unsynced,
+            Unsynced { is_tracked: true, ..Unsynced::default() },
+        )
+    }
+
+    pub(super) fn note_sync_failed(&self) {
+        locked(&self.fields).unsynced.is_tracked = false;
+    }
+
+    pub(super) fn take_written(&self) -> BTreeSet<u64> {
+        std::mem::take(&mut locked(&self.fields).written)
+    }
+
+    /// The attributes of the whole file, given those of its base file.
+    pub(super) fn attributes(&self, mut base: Iatt, geometry: &Geometry) -> Iatt {
+        let delayed: Delayed = self.delayed();
+        (base.size, base.blocks) = (geometry.size, geometry.blocks.saturating_add_signed(delayed.blocks));
+        if let Some(time) = delayed.mtime {
+            (base.mtime, base.mtime_nsec) = time.max((base.mtime, base.mtime_nsec));
+            (base.ctime, base.ctime_nsec) = time.max((base.ctime, base.ctime_nsec));
+        }
+        base
+    }
+}

@@ -1,0 +1,109 @@
+//! fsync and close of a sharded file, and the delayed update of its base file.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::{join, join_all};
+use futures_util::lock::MutexGuard;
+use gluster_format::rpc::Caller;
+
+use super::file::Base;
+use super::format::{Geometry, SHARD_DIRECTORY};
+use super::shards::{PARALLEL_MAX, all};
+use super::state::{Delayed, FileState, Storage, Unsynced};
+use super::{ShardedFile, Sharding, locked};
+use crate::inode::Inode;
+use crate::volume::DataChange;
+use crate::{Errno, SetAttributes};
+
+/// How long the base file's block count and mtime may lag behind writes to shards.
+const UPDATE_DELAY: Duration = Duration::from_secs(1);
+
+impl Sharding {
+    /// Stores a file's delayed changes and releases the eager locks on its shards, as close(2) requires.
+    pub async fn settle(self: &Arc<Self>, inode: &Arc<Inode>) {
+        let Some(Storage::Sharded(hint)) = inode.shard.get().map(|state| state.storage()) else { return };
+        let file: ShardedFile<'_> = self.file_with((inode, None), hint);
+        let cached = |index: u64| locked(&self.cache).peek(inode.gfid, index);
+        let shards: Vec<Arc<Inode>> = file.state.take_written().into_iter().filter_map(cached).collect();
+        let release = async {
+            for batch in shards.chunks(PARALLEL_MAX) {
+                join_all(batch.iter().map(|shard| self.volume.release_eager_lock_of(shard))).await;
+            }
+        };
+        join(release, file.store_delayed()).await;
+    }
+
+    async fn store_later(self: Arc<Self>, inode: Arc<Inode>, hint: Geometry) {
+        let _ = self.volume.transport().sleep(UPDATE_DELAY).await;
+        FileState::of(&inode).note_timer_expired();
+        self.file_with((&inode, None), hint).store_delayed().await;
+    }
+}
+
+impl ShardedFile<'_> {
+    pub(super) fn start_timer(&self) {
+        if self.state.needs_timer() {
+            let (sharding, inode, hint) = (Arc::clone(self.sharding), Arc::clone(self.inode), self.hint);
+            self.sharding.spawner.spawn(move || sharding.store_later(inode, hint));
+        }
+    }
+
+    /// Stores the block count and mtime. After a failure they are stored with the next change.
+    async fn store_delayed(&self) {
+        if self.state.delayed() == Delayed::default() {
+            return;
+        }
+        let store = async {
+            let _turn: MutexGuard<'_, ()> = self.state.updating.lock().await;
+            let (mut base, delayed): (Base, Delayed) = (self.base().await?, self.state.delayed());
+            if delayed.blocks != 0 {
+                self.store_size(&mut base, |size| size).await?;
+            }
+            let stored: (i64, u32) =
+                (base.inspection.attributes.mtime, base.inspection.attributes.mtime_nsec);
+            if delayed.mtime > Some(stored) && base.inspection.attributes.nlink > 0 {
+                let changes: SetAttributes =
+                    SetAttributes { mtime: delayed.mtime, ..SetAttributes::default() };
+                self.volume.set_attributes(&Caller::default(), self.inode, &changes).await?;
+            }
+            self.state.note_stored(Delayed { blocks: 0, ..delayed });
+            Ok::<(), Errno>(())
+        };
+        if let Err(errno) = Box::pin(store).await {
+            tracing::debug!(?errno, "cannot update the block count and mtime of a sharded file");
+        }
+    }
+
+    /// Flushes the base file, and the shards that this client has changed since its last fsync. The first fsync
+    /// of a file that this process has not created flushes all shards.
+    pub async fn fsync(&self, caller: &Caller<'_>, data_only: bool) -> Result<(), Errno> {
+        if !data_only {
+            self.store_delayed().await;
+        }
+        let _turn: MutexGuard<'_, ()> = self.state.syncing.lock().await;
+        // The size is an xattr, which fdatasync(2) would leave out.
+        let base = self.on_block(caller, 0, &DataChange::Sync { data_only: false });
+        let (base, shards) = join(base, self.sync_shards(self.state.take_unsynced(), data_only)).await;
+        base.and(shards.inspect_err(|_| self.state.note_sync_failed()))
+    }
+
+    async fn sync_shards(&self, unsynced: Unsynced, data_only: bool) -> Result<(), Errno> {
+        let indices: Vec<u64> = if unsynced.is_tracked {
+            unsynced.shards.into_iter().collect()
+        } else {
+            self.sharding.candidates(self.inode.gfid, self.base().await?.geometry.shards()).await?
+        };
+        let (root, sync): (&Caller<'_>, &DataChange<'_>) =
+            (&Caller::default(), &DataChange::Sync { data_only });
+        for batch in indices.chunks(PARALLEL_MAX) {
+            all(join_all(batch.iter().map(|index| self.on_block(root, *index, sync))).await)?;
+        }
+        if (unsynced.has_removals || !unsynced.is_tracked)
+            && let Some(directory) = self.sharding.directory(SHARD_DIRECTORY, false).await?
+        {
+            self.volume.sync_directory(&directory).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,275 @@
+//! Writes, fallocate and truncation of a sharded file.
+
+use std::ops::Range;
+
+use futures_util::future::{join, join_all};
+use gluster_format::fop::PrePost;
+use gluster_format::iatt::Iatt;
+use gluster_format::rpc::Caller;
+
+use super::ShardedFile;
+use super::file::{Base, SizeLock};
+use super::format::{FILE_SIZE_MAX, Piece, indices, pieces};
+use super::shards::{BlockOperation, PARALLEL_MAX, all};
+use super::state::Delayed;
+use crate::handle::{O_APPEND, O_DSYNC};
+use crate::volume::{DataChange, DataTarget};
+use crate::{Allocation, Errno, Volume};
+
+/// How far past the expected offset to search for an interrupted append, since other clients may have appended
+/// first.
+const APPENDED_BYTES_MAX: u32 = 4 << 20;
+
+impl BlockOperation for DataChange<'_> {
+    type Output = PrePost;
+
+    fn creates(&self) -> bool {
+        match self {
+            Self::Write { .. } => true,
+            Self::Allocate { what, .. } => *what != Allocation::PunchHole,
+            Self::Truncate(_) | Self::Sync { .. } => false,
+        }
+    }
+
+    async fn run(
+        &self,
+        volume: &Volume,
+        caller: &Caller<'_>,
+        target: DataTarget<'_>,
+    ) -> Result<PrePost, Errno> {
+        let done: PrePost = volume.change_data(caller, target, *self, true).await?;
+        // A brick can still have a removed shard open.
+        if target.1.is_none() && done.post.nlink == 0 { Err(Errno::STALE) } else { Ok(done) }
+    }
+}
+
+/// What is put into a byte range.
+#[derive(Clone, Copy)]
+enum Contents<'a> {
+    Bytes(&'a [u8]),
+    Space(Allocation),
+}
+
+impl<'a> Contents<'a> {
+    fn of(self, piece: Piece) -> DataChange<'a> {
+        let Piece { offset, length, position, .. } = piece;
+        match self {
+            Self::Bytes(all) => {
+                DataChange::Write { offset, bytes: &all[position as usize..][..length as usize] }
+            }
+            Self::Space(what) => DataChange::Allocate { what, offset, size: length },
+        }
+    }
+}
+
+fn range_at(offset: u64, length: u64) -> Result<Range<u64>, Errno> {
+    Ok(offset..offset.checked_add(length).filter(|end| *end <= FILE_SIZE_MAX).ok_or(Errno::FBIG)?)
+}
+
+impl ShardedFile<'_> {
+    fn now(&self) -> (i64, u32) {
+        let (s, nsec): (u64, u32) = self.volume.transport().now();
+        (s as i64, nsec)
+    }
+
+    /// Changes one block. Returns whether that has made it longer.
+    async fn change_block(
+        &self,
+        caller: &Caller<'_>,
+        index: u64,
+        change: DataChange<'_>,
+    ) -> Result<bool, Errno> {
+        let Some((_, PrePost { pre, post })) = self.on_block(caller, index, &change).await? else {
+            return Ok(false);
+        };
+        self.state.note_change(index, post.blocks.wrapping_sub(pre.blocks) as i64, self.now());
+        Ok(post.size > pre.size)
+    }
+
+    /// Fills a range that lies in blocks which the size already reaches. Returns whether a block has grown.
+    async fn fill(
+        &self,
+        caller: &Caller<'_>,
+        range: &Range<u64>,
+        contents: Contents<'_>,
+    ) -> Result<bool, Errno> {
+        let change = |piece: Piece| self.change_block(caller, piece.index, contents.of(piece));
+        let (mut pieces, mut has_grown) = (pieces(range.clone(), self.hint.block_size).peekable(), false);
+        while pieces.peek().is_some() {
+            has_grown |= all(join_all(pieces.by_ref().take(PARALLEL_MAX).map(change)).await)?.contains(&true);
+        }
+        Ok(has_grown)
+    }
+
+    /// Fills a range and raises the size to its end.
+    async fn extend(
+        &self,
+        caller: &Caller<'_>,
+        locked: &mut SizeLock<'_>,
+        range: &Range<u64>,
+        contents: Contents<'_>,
+    ) -> Result<(), Errno> {
+        let block_size: u64 = self.hint.block_size;
+        self.volume.check_file_lock(&locked.lock)?;
+        if let Contents::Space(_) = contents {
+            self.grow(locked, (range.end - 1) / block_size * block_size).await?;
+            self.fill(caller, range, contents).await?;
+        } else {
+            // In order, so that the size never covers bytes that are still to be written.
+            for piece in pieces(range.clone(), block_size) {
+                self.grow(locked, piece.index * block_size).await?;
+                self.change_block(caller, piece.index, contents.of(piece)).await?;
+            }
+        }
+        self.grow(locked, range.end).await?;
+        self.volume.check_file_lock(&locked.lock)
+    }
+
+    /// Fills a range that is not empty. Within the file's size this takes no lock on the base file.
+    async fn put(
+        &self,
+        caller: &Caller<'_>,
+        range: Range<u64>,
+        contents: Contents<'_>,
+    ) -> Result<Iatt, Errno> {
+        let mut is_filled: bool = false;
+        if range.end <= self.hint.agreed_size {
+            let (has_grown, base): (Result<bool, Errno>, Result<Base, Errno>) =
+                join(self.fill(caller, &range, contents), self.base()).await;
+            self.start_timer();
+            let (has_grown, base): (bool, Base) = (has_grown?, base?);
+            is_filled = range.end <= base.geometry.agreed_size;
+            // A block that grows may just have been cut by a truncation that has yet to store the size.
+            if is_filled && !has_grown {
+                return Ok(self.attributes_of(&base));
+            }
+        }
+        let finish = async {
+            let mut locked: SizeLock<'_> = self.lock().await?;
+            let is_done: bool = is_filled && range.end <= locked.base.geometry.agreed_size;
+            let done =
+                if is_done { Ok(()) } else { self.extend(caller, &mut locked, &range, contents).await };
+            self.unlock(locked, done).await
+        };
+        Box::pin(finish).await
+    }
+
+    async fn append(&self, caller: &Caller<'_>, bytes: &[u8]) -> Result<Iatt, Errno> {
+        let mut locked: SizeLock<'_> = self.lock().await?;
+        let done: Result<(), Errno> = match range_at(locked.base.geometry.size, bytes.len() as u64) {
+            Ok(range) => self.extend(caller, &mut locked, &range, Contents::Bytes(bytes)).await,
+            Err(errno) => Err(errno),
+        };
+        self.unlock(locked, done).await
+    }
+
+    pub async fn write(&self, caller: &Caller<'_>, offset: u64, bytes: &[u8]) -> Result<Iatt, Errno> {
+        let flags: u32 = self.handle.map_or(0, crate::Handle::open_flags);
+        let written: Iatt = if bytes.is_empty() {
+            Box::pin(self.attributes()).await?
+        } else if flags & O_APPEND != 0 {
+            Box::pin(self.append(caller, bytes)).await?
+        } else {
+            self.put(caller, range_at(offset, bytes.len() as u64)?, Contents::Bytes(bytes)).await?
+        };
+        if flags & O_DSYNC != 0 {
+            // The flag applies neither to the shards' anonymous descriptors nor to the size.
+            Box::pin(self.fsync(caller, true)).await?;
+        }
+        Ok(written)
+    }
+
+    /// Completes an append that a dead process had begun. Returns false if none of it is part of the file.
+    /// `offset` is the size that the writer saw.
+    pub async fn finish_append(&self, offset: u64, bytes: &[u8]) -> Result<bool, Errno> {
+        let root: &Caller<'_> = &Caller::default();
+        // The handle itself may be write-only.
+        let reader: ShardedFile<'_> =
+            ShardedFile { handle: None, hint: self.base().await?.geometry, ..*self };
+        let read = reader.read(root, offset, APPENDED_BYTES_MAX.saturating_add(bytes.len() as u32)).await?;
+        let tail: &[u8] = read.bytes();
+        let is_cut_at_block: bool =
+            !tail.is_empty() && (offset + tail.len() as u64).is_multiple_of(self.hint.block_size);
+        let found: Option<usize> = tail.windows(bytes.len().max(1)).position(|window| window == bytes);
+        let Some(position) = found.or((is_cut_at_block && bytes.starts_with(tail)).then_some(0)) else {
+            return Ok(false);
+        };
+        // Writing it again also brings the size to the replicas that it has not reached.
+        reader
+            .put(root, range_at(offset + position as u64, bytes.len() as u64)?, Contents::Bytes(bytes))
+            .await?;
+        Ok(true)
+    }
+
+    pub async fn allocate(
+        &self,
+        caller: &Caller<'_>,
+        what: Allocation,
+        (offset, length): (u64, u64),
+    ) -> Result<(), Errno> {
+        let (mut range, size): (Range<u64>, u64) =
+            (range_at(offset, length)?, self.base().await?.geometry.size);
+        match what {
+            // Nothing would lead to shards beyond the end of the file. Upstream refuses this mode altogether.
+            Allocation::Allocate { keeps_size: true } if range.end > size => return Err(Errno::OPNOTSUPP),
+            Allocation::PunchHole | Allocation::ZeroRange { keeps_size: true } => {
+                range.end = range.end.min(size)
+            }
+            _ => {}
+        }
+        if range.is_empty() {
+            return Ok(());
+        }
+        if what != Allocation::PunchHole {
+            return self.put(caller, range, Contents::Space(what)).await.map(drop);
+        }
+        let block_size: u64 = self.hint.block_size;
+        let punch = |index: &u64| {
+            self.change_block(caller, *index, Contents::Space(what).of(Piece::of(&range, block_size, *index)))
+        };
+        for batch in
+            self.sharding.candidates(self.inode.gfid, indices(&range, block_size)).await?.chunks(PARALLEL_MAX)
+        {
+            all(join_all(batch.iter().map(punch)).await)?;
+        }
+        self.start_timer();
+        Ok(())
+    }
+
+    pub async fn truncate(&self, caller: &Caller<'_>, size: u64) -> Result<Iatt, Errno> {
+        range_at(size, 0)?;
+        let mut locked: SizeLock<'_> = self.lock().await?;
+        let done: Result<(), Errno> = self.resize(caller, &mut locked, size).await;
+        self.unlock(locked, done).await
+    }
+
+    async fn resize(&self, caller: &Caller<'_>, locked: &mut SizeLock<'_>, size: u64) -> Result<(), Errno> {
+        let Base { geometry: old, inspection } = &locked.base;
+        let (index, length): (u64, u64) = (size / old.block_size, size % old.block_size);
+        self.state.delay(Delayed { blocks: 0, mtime: Some(self.now()) });
+        let beyond: Range<u64> = size.div_ceil(old.block_size).max(1)..old.shards().end;
+        if !beyond.is_empty() {
+            self.state.note_removals();
+            let freed: u64 = self.sharding.remove_shards(self.inode.gfid, beyond).await?.unwrap_or_default();
+            self.state.delay(Delayed { blocks: (freed as i64).wrapping_neg(), mtime: None });
+        }
+        // A failed write can have left data beyond the size, in the block in which the file ends.
+        let is_cut: bool = match index {
+            0 => size < old.size || inspection.attributes.size > length,
+            _ if length == 0 || index >= old.shards().end => false,
+            _ => {
+                size < old.size
+                    || self.lookup_shard(index).await?.is_some_and(|(_, found)| found.size > length)
+            }
+        };
+        if is_cut {
+            self.change_block(caller, index, DataChange::Truncate(length)).await?;
+        }
+        self.volume.check_file_lock(&locked.lock)?;
+        if size > locked.base.geometry.size {
+            self.grow(locked, size).await
+        } else {
+            self.store_size(&mut locked.base, |_| size).await
+        }
+    }
+}

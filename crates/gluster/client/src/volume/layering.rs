@@ -1,0 +1,304 @@
+//! What a layer above DHT needs beyond the file system operations: xattrs with each lookup, counters in xattrs,
+//! and locks of its own. All of them follow a file through migrations, and reach it after it was unlinked while
+//! open.
+
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+use gluster_format::Gfid;
+use gluster_format::dict::{Dict, Value};
+use gluster_format::fop::{FXattrOp, LockKind, Lookup, PrePost, Reply, Request, Values, XattrOp};
+use gluster_format::iatt::Iatt;
+use gluster_format::rpc::Caller;
+
+use super::Volume;
+use super::lookup::ATTEMPTS_MAX;
+use super::migration::{PHASE_ONE_BITS, is_phase_one};
+use super::subvolume_inode::optional;
+use crate::Errno;
+use crate::brick_set::BrickSet;
+use crate::handle::Fds;
+use crate::inode::Inode;
+use crate::layout::LINK;
+use crate::replicate::{HeldLocks, Loc, Lock, LookupResult, Replicate, Replies, RequestedXattrs, is_link};
+use crate::transport::Transport;
+
+/// The XATTROP operation that adds arrays of big-endian 64-bit numbers (`GF_XATTROP_ADD_ARRAY64`).
+const ADD_ARRAY64: u32 = 1;
+/// The xdata key that makes XATTROP return the file's mode, which reveals a migration (`DHT_MODE_IN_XDATA_KEY`).
+const WITH_MODE: &str = "dht-get-mode-in-xattr";
+/// The xdata key that makes LOOKUP find a file that is unlinked but open (`GF_UNLINKED_LOOKUP`).
+const UNLINKED_LOOKUP: &str = "unlinked-lookup";
+
+/// What a name must refer to for an unlink or rename to proceed.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Expected {
+    Anything,
+    /// This inode, or nothing.
+    Exactly(Option<Gfid>),
+}
+
+impl Expected {
+    pub(super) fn check(self, found: Option<&Inode>) -> Result<(), Errno> {
+        match self {
+            Self::Exactly(gfid) if gfid != found.map(|inode| inode.gfid) => Err(Errno::AGAIN),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// A file's current attributes and requested xattrs.
+#[derive(Clone, Debug)]
+pub(crate) struct Inspection {
+    pub attributes: Iatt,
+    pub xattrs: RequestedXattrs,
+    /// The descriptors through which the file was reached, if it is unlinked.
+    fds: Option<Fds>,
+}
+
+/// An exclusive INODELK on a whole file. It is not released on drop: pass it to [`Volume::unlock_file`].
+pub(crate) struct FileLock<'a> {
+    at: usize,
+    held: HeldLocks<'a>,
+}
+
+/// What the bricks have of a file.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Presence {
+    /// Every brick of a subvolume has the file under a name.
+    Linked,
+    /// The file is unlinked but open, or only some of its bricks have it.
+    Lingering,
+    /// No connected brick has the file, but a disconnected one may.
+    Unseen,
+    Absent,
+}
+
+impl Volume {
+    pub(crate) const fn transport(&self) -> &Arc<dyn Transport> {
+        &self.transport
+    }
+
+    /// An inode's path as far as this client knows it, for log messages.
+    pub(crate) fn describe_directory(&self, gfid: Gfid) -> String {
+        const DEPTH_MAX: usize = 256;
+        let (mut at, mut path): (Gfid, String) = (gfid, String::new());
+        for _ in 0..DEPTH_MAX {
+            let Some((parent, name)) = self.inodes.find(&at).and_then(|inode| inode.name()) else { break };
+            (at, path) = (parent, format!("/{}{path}", name.escape_ascii()));
+        }
+        if at == gluster_format::ROOT { path } else { format!("<gfid:{}>{path}", uuid::Uuid::from_bytes(at)) }
+    }
+
+    /// A file's permission bits, without the marks of a migration.
+    pub(crate) const fn permissions(attributes: &Iatt) -> u32 {
+        attributes.mode & 0o7777 & if is_phase_one(attributes) { !PHASE_ONE_BITS } else { !0 }
+    }
+
+    /// Releases this client's eager lock on a file that it has written through anonymous descriptors.
+    pub(crate) async fn release_eager_lock_of(&self, inode: &Inode) {
+        self.subvolumes[inode.subvolume()].release_eager_lock(inode).await;
+    }
+
+    async fn lookup_file(&self, at: usize, gfid: Gfid, fds: Option<&Fds>) -> Result<LookupResult, Errno> {
+        match fds {
+            Some(fds) => Box::pin(self.subvolumes[fds.subvolume].lookup_open(gfid, fds)).await,
+            None => self.subvolumes[at].lookup(&Caller::default(), Loc::Inode(gfid)).await,
+        }
+    }
+
+    /// Reads a file's attributes and requested xattrs. Under a lease this needs no call.
+    pub(crate) async fn inspect(&self, inode: &Inode) -> Result<Inspection, Errno> {
+        let look = async |at: usize| {
+            let LookupResult { attributes, requested, .. } = self.lookup_file(at, inode.gfid, None).await?;
+            Ok((
+                Inspection { attributes: attributes.clone(), xattrs: requested, fds: None },
+                Some(attributes),
+            ))
+        };
+        let errno: Errno = match self.on_cached_subvolume(inode, look).await {
+            Err(errno @ (Errno::NOENT | Errno::STALE)) => errno,
+            found => return found,
+        };
+        let fds: Fds = inode.open_fds().ok_or(errno)?;
+        let found: LookupResult = self.lookup_file(fds.subvolume, inode.gfid, Some(&fds)).await?;
+        if found.is_link_file() {
+            // The descriptors refer to the emptied source of a migration.
+            return Err(Errno::STALE);
+        }
+        Ok(Inspection { attributes: found.attributes, xattrs: found.requested, fds: Some(fds) })
+    }
+
+    /// Locks a whole file in `domain`, and inspects it under the lock.
+    pub(crate) async fn lock_file<'a>(
+        &self,
+        domain: &'a str,
+        inode: &Inode,
+    ) -> Result<(FileLock<'a>, Inspection), Errno> {
+        let (gfid, mut fds): (Gfid, Option<Fds>) = (inode.gfid, inode.unlinked_fds());
+        for _ in 0..ATTEMPTS_MAX {
+            let (at, lock): (usize, Lock<'a>) = match fds.take() {
+                Some(fds) => (fds.subvolume, Lock::Open { domain, gfid, start: 0, fds }),
+                None => {
+                    (inode.subvolume(), Lock::Inode { domain, gfid, range: (0, 0), kind: LockKind::Write })
+                }
+            };
+            let held = optional(self.subvolumes[at].lock_without_delaying_unlink(lock).await)?;
+            let lock: Option<FileLock<'a>> = held.map(|held| FileLock { at, held });
+            let found: Result<Inspection, Errno> = self.inspect(inode).await;
+            match (lock, found) {
+                (Some(lock), Ok(found)) if found.fds.is_some() || inode.subvolume() == at => {
+                    return Ok((lock, found));
+                }
+                (Some(lock), found) => {
+                    self.unlock_file(lock).await;
+                    found?;
+                }
+                (None, found) => fds = found?.fds,
+            }
+        }
+        Err(Errno::STALE)
+    }
+
+    /// Fails with ENOTCONN if a reconnect has released the lock.
+    pub(crate) fn check_file_lock(&self, lock: &FileLock<'_>) -> Result<(), Errno> {
+        if self.subvolumes[lock.at].still_holds(&lock.held) { Ok(()) } else { Err(Errno::NOTCONN) }
+    }
+
+    pub(crate) async fn unlock_file(&self, lock: FileLock<'_>) {
+        self.subvolumes[lock.at].unlock_before_close(lock.held).await;
+    }
+
+    /// Updates the requested xattr `key`, an array of 64-bit counters, in a metadata transaction. `update`
+    /// computes the new counters from what the replicas have. Each replica is sent the difference to its own
+    /// value, so replicas that differed agree afterwards, and an upstream client's concurrent XATTROP on a
+    /// single brick, which takes no lock, is not lost. `seen` is a recent inspection of the file.
+    pub(crate) async fn update_counters<const N: usize>(
+        &self,
+        (inode, seen): (&Inode, &Inspection),
+        key: &str,
+        update: impl Fn(&RequestedXattrs) -> Result<[u64; N], Errno>,
+    ) -> Result<[u64; N], Errno> {
+        let (gfid, fds): (Gfid, Option<&Fds>) = (inode.gfid, seen.fds.as_ref());
+        let run = async |at: usize| {
+            let at: usize = fds.map_or(at, |fds| fds.subvolume);
+            let held: HeldLocks<'_> = if fds.is_none() && self.can_migrate(inode) {
+                Box::pin(self.lock_outside_switch(inode, at)).await?
+            } else {
+                self.subvolumes[at].lock(self.metadata_transaction(at, gfid, fds).locks).await?
+            };
+            let change = async {
+                let found: LookupResult = self.lookup_file(at, gfid, fds).await?;
+                let new: [u64; N] = update(&found.requested)?;
+                let after: Iatt = self.set_counters((at, &held), fds, found, (key, new)).await?;
+                let Some(to) = self.migration_destination(inode, at, &after).await? else {
+                    return Ok((new, Some(after)));
+                };
+                // A destination that has disappeared belonged to an aborted migration.
+                let mirrored: Option<()> =
+                    optional(Box::pin(self.mirror_counters(to, gfid, (key, new))).await)?;
+                Ok((new, mirrored.is_none().then_some(after)))
+            };
+            let done: Result<([u64; N], Option<Iatt>), Errno> = change.await;
+            self.subvolumes[at].unlock_before_close(held).await;
+            done
+        };
+        self.on_cached_subvolume(inode, run).await
+    }
+
+    async fn mirror_counters<const N: usize>(
+        &self,
+        to: usize,
+        gfid: Gfid,
+        counters: (&str, [u64; N]),
+    ) -> Result<(), Errno> {
+        let held: HeldLocks<'_> =
+            self.subvolumes[to].lock(self.metadata_transaction(to, gfid, None).locks).await?;
+        let change = async {
+            self.set_counters((to, &held), None, self.lookup_file(to, gfid, None).await?, counters).await
+        };
+        let done: Result<Iatt, Errno> = change.await;
+        self.subvolumes[to].unlock(held);
+        done.map(drop)
+    }
+
+    /// Brings the counters from the values that were `found` under the metadata lock to `new`. Returns the
+    /// file's attributes, with its mode at that moment.
+    async fn set_counters<const N: usize>(
+        &self,
+        (at, held): (usize, &HeldLocks<'_>),
+        fds: Option<&Fds>,
+        found: LookupResult,
+        (key, new): (&str, [u64; N]),
+    ) -> Result<Iatt, Errno> {
+        if found.readable.is_split_brain() {
+            return Err(Errno::IO);
+        }
+        let difference = |old: Option<&[u8]>| -> Vec<u8> {
+            let old = old.unwrap_or_default().as_chunks().0.iter().map(|word| u64::from_be_bytes(*word));
+            let pairs = new.iter().zip(old.chain(std::iter::repeat(0)));
+            pairs.flat_map(|(new, old)| new.wrapping_sub(old).to_be_bytes()).collect()
+        };
+        let differences: Vec<(usize, Vec<u8>)> =
+            found.requested.values(key).map(|(member, old)| (member, difference(old))).collect();
+        if found.requested.is_complete() && differences.iter().flat_map(|it| &it.1).all(|byte| *byte == 0) {
+            return Ok(found.attributes);
+        }
+        let (gfid, first): (Gfid, &(usize, Vec<u8>)) =
+            (found.attributes.gfid, differences.first().ok_or(Errno::IO)?);
+        let request = |member: usize| {
+            // Self-heal overwrites the value of a blamed replica.
+            let (_, difference) = differences.iter().find(|(other, _)| *other == member).unwrap_or(first);
+            let values: Dict<'_> = Dict::from_iter([(key.as_bytes(), Value::Binary(difference.into()))]);
+            let xdata: Dict<'_> = Dict::from_iter([(WITH_MODE.as_bytes(), Value::Int(1))]);
+            match fds {
+                Some(fds) => {
+                    Request::FXattrOp(FXattrOp { gfid, fd: fds[member], flags: ADD_ARRAY64, values, xdata })
+                }
+                None => Request::XattrOp(XattrOp { gfid, flags: ADD_ARRAY64, values, xdata }),
+            }
+        };
+        let change = self.metadata_transaction(at, gfid, fds);
+        let replies: Replies =
+            self.subvolumes[at].transact_locked(held, &Caller::default(), &change, request).await?;
+        let answer = replies.into_best(found.readable.metadata)?;
+        let mode: Option<i64> = answer.decode::<Reply<'_, Values<'_>>>()?.0.xdata.number(WITH_MODE);
+        Ok(Iatt { mode: mode.map_or(found.attributes.mode, |mode| mode as u32), ..found.attributes })
+    }
+
+    /// Asks every brick for a file. Fails with ENOTCONN if a subvolume has no quorum.
+    pub(crate) async fn presence(&self, gfid: Gfid) -> Result<Presence, Errno> {
+        if self.inodes.find(&gfid).is_some_and(|inode| inode.unlinked_fds().is_some()) {
+            return Ok(Presence::Lingering);
+        }
+        let mut all: Vec<Presence> = Vec::new();
+        for found in join_all(self.subvolumes.iter().map(|subvolume| presence_on(subvolume, gfid))).await {
+            all.push(found?);
+        }
+        let by_priority: [Presence; 3] = [Presence::Linked, Presence::Lingering, Presence::Unseen];
+        Ok(by_priority.into_iter().find(|presence| all.contains(presence)).unwrap_or(Presence::Absent))
+    }
+}
+
+async fn presence_on(subvolume: &Replicate, gfid: Gfid) -> Result<Presence, Errno> {
+    let xdata: Dict<'_> =
+        Dict::from_iter([UNLINKED_LOOKUP, LINK].map(|key| (key.as_bytes(), Value::Uint(1))));
+    let request = |_| Request::Lookup(Lookup { gfid, xdata: xdata.clone(), ..Lookup::default() });
+    let all: BrickSet = BrickSet::first(subvolume.replica_count());
+    let replies: Replies = subvolume.call(all, &Caller::default(), &[], request).await;
+    let replied: BrickSet = replies.succeeded().union(replies.absent());
+    let (mut present, mut linked): (BrickSet, BrickSet) = (BrickSet::NONE, BrickSet::NONE);
+    for (member, answer) in replies.successes() {
+        let (reply, _) = answer.decode::<Reply<'_, PrePost>>()?;
+        if !is_link(&reply.body.pre) || !reply.xdata.contains(LINK) {
+            present = present.with(member);
+            linked = if reply.body.pre.nlink > 0 { linked.with(member) } else { linked };
+        }
+    }
+    match () {
+        () if replied.is_empty() || !subvolume.has_quorum(replied) => Err(Errno::NOTCONN),
+        () if linked == all => Ok(Presence::Linked),
+        () if !present.is_empty() => Ok(Presence::Lingering),
+        () => Ok(if replied == all { Presence::Absent } else { Presence::Unseen }),
+    }
+}
