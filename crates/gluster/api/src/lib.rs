@@ -7,14 +7,16 @@
 
 #![forbid(unsafe_code)]
 
+mod geometry;
 mod protocol;
 pub mod rebalance;
 mod statistics;
 mod status;
 mod volume;
 
+pub use geometry::{DATA_BRICKS_MAX, Geometry};
 pub use gluster_conf::Refusal;
 pub use protocol::{BrickSpec, HealFeature, Implementation, Request, Response, control_socket};
 pub use statistics::{BrickStatistics, StatisticsQuery, TopFile};
 pub use status::{ClientStatus, DiskStatus, PeerStatus, ProcessRole, ProcessStatus};
-pub use volume::{Brick, PROFILE_OPTIONS, Volume, VolumeState, default_options};
+pub use volume::{Brick, PROFILE_OPTIONS, Volume, VolumeState, default_options, volume_type};

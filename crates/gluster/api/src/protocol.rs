@@ -5,7 +5,7 @@ use gluster_format::crawl::CrawlEvent;
 use serde::{Deserialize, Serialize};
 
 use crate::rebalance::{NodeReport, RebalanceMode, RemovalStep};
-use crate::{Brick, BrickStatistics, PeerStatus, ProcessStatus, Refusal, StatisticsQuery, Volume};
+use crate::{Brick, BrickStatistics, Geometry, PeerStatus, ProcessStatus, Refusal, StatisticsQuery, Volume};
 
 /// A self-heal feature that `volume heal` can enable or disable.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -60,10 +60,8 @@ pub enum Request {
     /// Creates a volume from the given bricks, without starting it (`volume create`).
     Create {
         volume: String,
-        /// The replica count, including the arbiter. 1 means a plain distributed volume.
-        replicas: u32,
-        /// The last brick of each replica set is an arbiter.
-        has_arbiter: bool,
+        #[serde(flatten)]
+        geometry: Geometry,
         bricks: Vec<BrickSpec>,
         /// Skip the safety checks on brick placement.
         force: bool,
@@ -192,6 +190,8 @@ pub enum Request {
     Volumes,
     /// Returns the pool-wide options.
     Options,
+    /// Returns the pool's op-version.
+    OpVersion,
     /// Lists the volume's brick and self-heal processes (`volume status`).
     Status {
         volume: String,
@@ -237,6 +237,8 @@ pub enum Response {
     Volumes(Vec<Volume>),
     /// The pool-wide options as key and value pairs.
     Options(Vec<(String, String)>),
+    /// The pool's op-version.
+    OpVersion(u32),
     /// The progress of a rebalance or `remove-brick` on each server.
     Task(Vec<NodeReport>),
     /// The brick and self-heal processes of a volume.

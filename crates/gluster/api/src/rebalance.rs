@@ -69,8 +69,8 @@ impl Task {
             }
         }
         let mut migrators = Vec::new();
-        for set in volume.bricks.chunks(volume.replicas as usize) {
-            let with_data = &set[..set.len() - usize::from(volume.has_arbiter)];
+        for set in volume.sets() {
+            let with_data = &set[..set.len() - usize::from(volume.geometry.has_arbiter())];
             let is_remote = |server| with_data.iter().all(|brick| brick.server != server);
             let load = |server| migrators.iter().filter(|migrator| **migrator == server).count();
             migrators

@@ -8,9 +8,17 @@ use support::{Risk, Unsupported};
 use uuid::Uuid;
 
 use crate::rebalance::Task;
+use crate::{Geometry, Refusal};
 
 /// Both options are on while a volume is profiled (`glusterd_is_profile_on`).
 pub const PROFILE_OPTIONS: [&str; 2] = ["diagnostics.count-fop-hits", "diagnostics.latency-measurement"];
+
+/// The numbers of `gf1_cluster_type`.
+pub mod volume_type {
+    pub const DISTRIBUTE: u32 = 0;
+    pub const REPLICATE: u32 = 2;
+    pub const DISPERSE: u32 = 4;
+}
 
 /// A volume's life cycle state, with the numbers of `glusterd_volume_status`.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
@@ -36,11 +44,9 @@ pub struct Volume {
     pub name: String,
     /// The `volume-id`, which is also stored on each brick's root.
     pub id: Uuid,
-    /// The replica count, including the arbiter. 1 for a plain distributed volume.
-    pub replicas: u32,
-    /// The last brick of each replica set stores only names and metadata.
-    pub has_arbiter: bool,
-    /// The bricks in order. Each run of `replicas` bricks is one replica set.
+    #[serde(flatten)]
+    pub geometry: Geometry,
+    /// The bricks in order. Consecutive bricks form a replica set or a disperse set.
     pub bricks: Vec<Brick>,
     /// The options that are set, newest first, as `volume info` lists them.
     pub options: Vec<(String, String)>,
@@ -81,19 +87,83 @@ impl std::fmt::Display for Brick {
 }
 
 impl Volume {
-    /// The number of DHT subvolumes: replica sets, or single bricks in a plain distributed volume.
+    /// The number of DHT subvolumes: sets, or single bricks in a plain distributed volume.
     pub fn subvolume_count(&self) -> usize {
-        self.bricks.len() / self.replicas.max(1) as usize
+        self.bricks.len() / self.geometry.set_size()
     }
 
-    /// Whether each file is stored on more than one brick.
-    pub const fn is_replicated(&self) -> bool {
-        self.replicas > 1
+    /// The bricks of each DHT subvolume.
+    pub fn sets(&self) -> std::slice::Chunks<'_, Brick> {
+        self.bricks.chunks(self.geometry.set_size())
+    }
+
+    /// The name of the translator that joins the set with this number.
+    pub fn set_name(&self, number: usize) -> String {
+        format!("{}-{}-{number}", self.name, self.geometry.translator())
+    }
+
+    /// Whether each file has more than one copy.
+    pub fn is_replicated(&self) -> bool {
+        self.geometry.replicas() > 1
+    }
+
+    pub const fn is_dispersed(&self) -> bool {
+        matches!(self.geometry, Geometry::Dispersed { .. })
+    }
+
+    /// Whether a brick can be healed from the others of its set: the volume is replicated or dispersed.
+    pub fn is_redundant(&self) -> bool {
+        self.geometry.set_size() > 1
     }
 
     /// Whether the brick at this position in `bricks` is an arbiter.
-    pub const fn is_arbiter(&self, index: usize) -> bool {
-        self.has_arbiter && (index + 1).is_multiple_of(self.replicas as usize)
+    pub fn is_arbiter(&self, index: usize) -> bool {
+        self.geometry.has_arbiter() && (index + 1).is_multiple_of(self.geometry.set_size())
+    }
+
+    /// How many bricks of a disperse set must be up for writes (`disperse.quorum-count`), or `None` unless the
+    /// volume is dispersed.
+    pub fn disperse_quorum(&self) -> Option<usize> {
+        let count =
+            options::value(&self.options, "disperse.quorum-count").and_then(|count| count.parse().ok());
+        Some(self.geometry.data_bricks()?.max(count.unwrap_or(0)))
+    }
+
+    /// Refuses a command that needs the volume's self-heal daemons.
+    ///
+    /// # Errors
+    /// If no daemons should be running.
+    pub fn require_self_heal(&self) -> Result<(), Refusal> {
+        let name: &str = &self.name;
+        if self.state != VolumeState::Started {
+            return Refusal::new(format!("Volume {name} is not started."));
+        }
+        if !self.wants_self_heal() {
+            return Refusal::new(format!(
+                "Self-heal-daemon is disabled. Heal will not be triggered on volume {name}"
+            ));
+        }
+        Ok(())
+    }
+
+    /// Refuses `volume heal … statistics`, which only replicated volumes have.
+    ///
+    /// # Errors
+    /// If the volume is not replicated, or has no self-heal daemons.
+    pub fn require_heal_statistics(&self) -> Result<(), Refusal> {
+        self.require_self_heal()?;
+        if self.is_replicated() {
+            return Ok(());
+        }
+        Refusal::new(format!(
+            "This command is supported for only volume of replicated type. Volume {} is not of type replicate",
+            self.name
+        ))
+    }
+
+    /// The option that switches the volume's self-heal daemon on and off.
+    pub const fn self_heal_key(&self) -> &'static str {
+        if self.is_dispersed() { "cluster.disperse-self-heal-daemon" } else { "cluster.self-heal-daemon" }
     }
 
     /// Returns the value of a field that was kept from the volume's `info` file when it was taken over from
@@ -102,17 +172,23 @@ impl Volume {
         self.preserved.iter().find(|(own, _)| own == key).map(|(_, value)| value.as_str())
     }
 
+    /// The [`volume_type`] of the volume's sets.
+    pub fn type_number(&self) -> u32 {
+        match self.geometry {
+            Geometry::Dispersed { .. } => volume_type::DISPERSE,
+            Geometry::Replicated { .. } if self.is_replicated() => volume_type::REPLICATE,
+            Geometry::Replicated { .. } => volume_type::DISTRIBUTE,
+        }
+    }
+
     /// The volume type as `volume info` prints it, such as `Distributed-Replicate`.
     pub fn type_name(&self) -> &'static str {
-        if let Some(set) =
-            self.preserved_field("disperse_count").and_then(|count| count.parse().ok()).filter(|set| *set > 0)
-        {
-            return if self.bricks.len() > set { "Distributed-Disperse" } else { "Disperse" };
-        }
-        match (self.is_replicated(), self.subvolume_count() > 1) {
-            (false, _) => "Distribute",
-            (true, false) => "Replicate",
-            (true, true) => "Distributed-Replicate",
+        match (self.is_dispersed(), self.subvolume_count() > 1) {
+            _ if !self.is_redundant() => "Distribute",
+            (false, false) => "Replicate",
+            (false, true) => "Distributed-Replicate",
+            (true, false) => "Disperse",
+            (true, true) => "Distributed-Disperse",
         }
     }
 
@@ -129,14 +205,14 @@ impl Volume {
             .is_some_and(|kind| kind.eq_ignore_ascii_case("server"))
     }
 
-    /// Whether the volume needs a self-heal daemon: it is replicated and started, and the daemon is not
+    /// Whether the volume needs a self-heal daemon: it is redundant and started, and the daemon is not
     /// disabled.
     pub fn wants_self_heal(&self) -> bool {
         let is_off = self
             .options
             .iter()
-            .any(|(key, value)| key == "cluster.self-heal-daemon" && options::boolean(value) == Some(false));
-        self.is_replicated() && self.state == VolumeState::Started && !is_off
+            .any(|(key, value)| key == self.self_heal_key() && options::boolean(value) == Some(false));
+        self.is_redundant() && self.state == VolumeState::Started && !is_off
     }
 
     /// The volume's settings that Lockstep does not support.
@@ -157,7 +233,7 @@ impl Volume {
         !self.blocking_findings(component).is_empty()
     }
 
-    /// Whether the volume has a type that Lockstep's volfiles cannot describe, such as dispersed.
+    /// Whether the volume has a type that Lockstep's volfiles cannot describe, such as striped.
     pub fn has_foreign_layout(&self) -> bool {
         findings::find(FileKind::Info, &self.preserved)
             .iter()

@@ -7,6 +7,7 @@
 
 pub mod client_options;
 pub mod findings;
+pub mod groups;
 pub mod options;
 pub mod store;
 

@@ -3,13 +3,16 @@
 mod check;
 pub(crate) mod class;
 mod nearest;
+mod release;
 mod table;
+pub(crate) mod tls;
 pub(crate) mod translators;
 
 use support::Support;
 
 pub use check::{boolean, seconds, size_bytes};
-pub use table::{SINCE_11, TABLE};
+pub use release::{OP_VERSION_10, OP_VERSION_11, Release, op_versions, raises_op_versions};
+pub use table::TABLE;
 pub(crate) use translators::matches_pattern;
 pub use translators::{translator_option, translator_support, unsupported_in};
 
@@ -58,14 +61,14 @@ impl VolumeOption {
             |neutral: &str| neutral == value || boolean(neutral).is_some_and(|on| boolean(value) == Some(on));
         match self.support {
             Support::Unsupported(..) if self.neutral_value().is_some_and(is_same) => NEUTRAL,
-            support => support,
+            support => tls::support(self.name.trim_start_matches('!'), value).unwrap_or(support),
         }
     }
 }
 
 /// The options of GlusterFS 10.3 and 11.1.
 pub fn all() -> impl Iterator<Item = &'static VolumeOption> {
-    TABLE.iter().chain(SINCE_11)
+    TABLE.iter()
 }
 
 /// How far Lockstep supports a volume option with this value, or `None` if the full key is unknown.
@@ -153,13 +156,19 @@ pub fn key(typed: &str) -> Result<&str, Refusal> {
         });
         same.next().filter(|first| same.all(|other| other == *first))
     };
-    found.map_or_else(
-        || {
-            let nearest = nearest::nearest(typed);
-            Refusal::new(format!("option : {typed} does not exist\nDid you mean {nearest}?"))
-        },
-        Ok,
-    )
+    found.ok_or_else(|| no_such_key(typed, Release::V10))
+}
+
+/// Like [`key`], but also refuses a key that `release` has dropped.
+///
+/// # Errors
+/// If there is no such option. The message suggests the nearest key.
+pub fn key_in(typed: &str, release: Release) -> Result<&str, Refusal> {
+    key(typed).ok().filter(|key| !release.has_dropped(key)).ok_or_else(|| no_such_key(typed, release))
+}
+
+fn no_such_key(typed: &str, release: Release) -> Refusal {
+    Refusal(format!("option : {typed} does not exist\nDid you mean {}?", nearest::nearest(typed, release)))
 }
 
 /// The key's value among the options in `set`, or else the default that is written into every volfile.
@@ -182,16 +191,21 @@ pub fn is_on(set: &[(String, String)], key: &str) -> bool {
 ///
 /// # Errors
 /// If there is no such option.
-pub fn list(set: &[(String, String)], typed: &str) -> Result<Vec<(String, String)>, Refusal> {
+pub fn list(
+    set: &[(String, String)],
+    typed: &str,
+    release: Release,
+) -> Result<Vec<(String, String)>, Refusal> {
+    let default = |option: &VolumeOption| shown_default(release.default_of(option));
     if typed != "all" {
-        let key = key(typed)?;
+        let key = key_in(typed, release)?;
         if let Some((_, value)) = set.iter().find(|(own, _)| own == key) {
             return Ok(vec![(key.to_owned(), value.clone())]);
         }
         let row = all().find(|option| option.key == key);
         return Ok(vec![(key.to_owned(), row.and_then(default).unwrap_or_else(|| "(null)".into()))]);
     }
-    let rows = TABLE.iter().filter_map(|option| {
+    let rows = all().filter(|option| release.has(option)).filter_map(|option| {
         if let Some((_, value)) = set.iter().find(|(key, _)| key == option.key) {
             return (option.default != Default::Unlisted).then(|| (option.key.to_owned(), value.clone()));
         }
@@ -200,8 +214,8 @@ pub fn list(set: &[(String, String)], typed: &str) -> Result<Vec<(String, String
     Ok(rows.collect())
 }
 
-fn default(option: &VolumeOption) -> Option<String> {
-    match option.default {
+fn shown_default(default: Default) -> Option<String> {
+    match default {
         Default::Volfile(value) => Some(value.to_owned()),
         Default::Translator(value) => Some(format!("{value} (DEFAULT)")),
         Default::Absent => Some("(null) (DEFAULT)".to_owned()),
@@ -213,8 +227,8 @@ fn default(option: &VolumeOption) -> Option<String> {
 pub const GLOBAL_OPTIONS: [(&str, &str); 10] = [
     ("cluster.server-quorum-ratio", "51 (DEFAULT)"),
     ("cluster.enable-shared-storage", "disable (DEFAULT)"),
-    ("cluster.op-version", OP_VERSION),
-    (MAX_OP_VERSION, OP_VERSION),
+    (OP_VERSION, "100000"),
+    (MAX_OP_VERSION, "110000"),
     ("cluster.brick-multiplex", "disable (DEFAULT)"),
     ("cluster.max-bricks-per-process", "250 (DEFAULT)"),
     ("glusterd.vol_count_per_thread", "100 (DEFAULT)"),
@@ -223,11 +237,16 @@ pub const GLOBAL_OPTIONS: [(&str, &str); 10] = [
     ("cluster.brick-graceful-cleanup", "disable (DEFAULT)"),
 ];
 
+/// Whether `key` is that of a pool-wide option.
+pub fn is_global(key: &str) -> bool {
+    GLOBAL_OPTIONS.iter().any(|(own, _)| *own == key)
+}
+
 /// A pool-wide key that can be read but not set.
 pub const MAX_OP_VERSION: &str = "cluster.max-op-version";
 
-/// `GD_OP_VERSION_MAX` of GlusterFS 10.3.
-const OP_VERSION: &str = "100000";
+/// The pool-wide key that reads and raises the pool's op-version. It is not stored among the options.
+pub const OP_VERSION: &str = "cluster.op-version";
 
 /// The rows of `volume get all KEY`, where KEY can be `all`.
 ///
@@ -244,20 +263,6 @@ pub fn list_global(set: &[(String, String)], typed: &str) -> Result<Vec<(String,
         set.iter().find(|(own, _)| own == key).map_or(default, |(_, value)| value).to_owned()
     };
     Ok(wanted.into_iter().map(|(key, default)| (key.to_owned(), value(key, default))).collect())
-}
-
-/// Computes the `op-version` and `client-op-version` of a volume with these options.
-pub fn op_versions(set: &[(String, String)]) -> (u32, u32) {
-    // Every volume has open-behind, which needs version 2.
-    let mut versions = (2, 2);
-    for (key, _) in set {
-        let Some(option) = TABLE.iter().find(|option| option.key == key) else { continue };
-        match option.since {
-            Since::Bricks(version) => versions.0 = versions.0.max(version),
-            Since::Clients(version) => versions = (versions.0.max(version), versions.1.max(version)),
-        }
-    }
-    versions
 }
 
 #[cfg(test)]
@@ -290,7 +295,9 @@ mod tests {
     fn a_set_value_overrides_the_default() {
         let set = [("performance.write-behind".to_owned(), "off".to_owned())];
         assert!(!is_on(&set, "performance.write-behind") && is_on(&[], "performance.write-behind"));
-        let row = |typed: &str| list(&set, typed).expect("options").into_iter().find(|row| row.0 == set[0].0);
+        let row = |typed: &str| {
+            list(&set, typed, super::Release::V10).expect("options").into_iter().find(|row| row.0 == set[0].0)
+        };
         assert_eq!((row("all"), row("write-behind")), (Some(set[0].clone()), Some(set[0].clone())));
     }
 }

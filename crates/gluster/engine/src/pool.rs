@@ -8,6 +8,7 @@ mod tasks;
 
 use gluster_api::{Refusal, Volume};
 use gluster_conf::findings::{self, Finding};
+use gluster_conf::options::{OP_VERSION_10, Release};
 use gluster_conf::store::FileKind;
 use serde::{Deserialize, Serialize};
 use support::Unsupported;
@@ -15,6 +16,7 @@ use uuid::Uuid;
 
 pub use change::Change;
 pub use create::{NewBrick, NewVolume};
+pub use set::check_disperse_option;
 pub use tasks::latest_rebalance;
 
 /// The replicated configuration of a pool. It changes only through [`Pool::apply`], and is equal on all
@@ -34,7 +36,7 @@ pub struct Pool {
     /// is refused until `gluster adopt`.
     #[serde(default)]
     pub is_handed_back: bool,
-    /// The `operating-version` of a pool that was taken over from GlusterFS. Servers that join store the same
+    /// The `operating-version`, unless an earlier release founded the pool. Servers that join store the same
     /// value, or GlusterFS would reject them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub op_version: Option<u32>,
@@ -64,6 +66,21 @@ impl Pool {
     /// Finds the peer that has this host name or address, ignoring case.
     pub fn peer_named(&self, name: &str) -> Option<&Peer> {
         self.peers.iter().find(|peer| peer.names.iter().any(|own| own.eq_ignore_ascii_case(name)))
+    }
+
+    /// The pool's op-version (`cluster.op-version`).
+    pub fn op_version(&self) -> u32 {
+        self.op_version.unwrap_or(OP_VERSION_10)
+    }
+
+    /// The GlusterFS release whose files and output the pool imitates.
+    pub fn release(&self) -> Release {
+        Release::of(self.op_version())
+    }
+
+    /// Whether Lockstep's first release would misread the pool: it knows neither dispersal nor GlusterFS 11.
+    pub fn excludes_first_release(&self) -> bool {
+        self.release() == Release::V11 || self.volumes.iter().any(Volume::is_dispersed)
     }
 
     /// How many servers must be up for server quorum (`cluster.server-quorum-ratio`).

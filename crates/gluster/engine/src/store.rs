@@ -2,16 +2,17 @@
 //! can read every file written here.
 
 use gluster_api::rebalance::{RebalanceMode, Task};
-use gluster_api::{Brick, Refusal, Volume, VolumeState};
-use gluster_conf::options;
+use gluster_api::{Brick, Geometry, Refusal, Volume, VolumeState, volume_type};
+use gluster_conf::findings::Finding;
+use gluster_conf::options::{self, OP_VERSION_10, Release};
 use gluster_conf::store::{FileKind, path_in_name};
 use gluster_format::store::StoreFile;
 use uuid::Uuid;
 
 use crate::pool::{Peer, Pool};
 
-/// The op-version that Lockstep reports: `GD_OP_VERSION_10_0`.
-pub const OP_VERSION: u32 = 100_000;
+/// The op-version that introduced dispersed volumes.
+const DISPERSE_OP_VERSION: u32 = 30_600;
 
 /// The peer state "Peer in Cluster" (`GD_FRIEND_STATE_BEFRIENDED`).
 const BEFRIENDED: u32 = 3;
@@ -20,7 +21,7 @@ const BEFRIENDED: u32 = 3;
 pub fn identity(id: Uuid) -> StoreFile {
     let mut file = StoreFile::default();
     file.push("UUID", id);
-    file.push("operating-version", OP_VERSION);
+    file.push("operating-version", OP_VERSION_10);
     file
 }
 
@@ -71,12 +72,37 @@ pub fn read_options(file: &StoreFile) -> (Vec<(String, String)>, u32) {
 }
 
 /// Generates `vols/VOLUME/info`.
-pub fn volume(volume: &Volume) -> StoreFile {
-    let mut file: StoreFile = standard_fields(volume);
+pub fn volume(volume: &Volume, release: Release) -> StoreFile {
+    let mut file: StoreFile = standard_fields(volume, op_versions(volume));
     if !volume.preserved.is_empty() {
         restore_fields(&mut file, volume);
     }
-    for (key, value) in &volume.options {
+    with_options_and_bricks(file, volume, release)
+}
+
+/// Generates `vols/VOLUME/info` as Lockstep's first release did. Servers compare this form at a takeover, so
+/// it must not change.
+pub fn comparable_volume(volume: &Volume) -> StoreFile {
+    let is_counted = |key: &&str| options::all().any(|option| option.key == *key && Release::V10.has(option));
+    let versions =
+        options::op_versions(volume.options.iter().map(|(key, _)| key.as_str()).filter(is_counted));
+    with_options_and_bricks(standard_fields(volume, versions), volume, Release::V10)
+}
+
+/// The `op-version` and `client-op-version` of a volume.
+fn op_versions(volume: &Volume) -> (u32, u32) {
+    let counted = volume.options.iter().filter(|(key, value)| options::raises_op_versions(key, value));
+    let (servers, clients) = options::op_versions(counted.map(|(key, _)| key.as_str()));
+    let least: u32 = if volume.is_dispersed() { DISPERSE_OP_VERSION } else { 0 };
+    (servers.max(least), clients.max(least))
+}
+
+fn with_options_and_bricks(mut file: StoreFile, volume: &Volume, release: Release) -> StoreFile {
+    // GlusterFS stores only the options that it knows. A setting that asks for something must survive anyway.
+    let is_dropped = |key: &str, value: &str| {
+        release.has_dropped(key) && Finding::of(FileKind::Info, key, value).is_none()
+    };
+    for (key, value) in volume.options.iter().filter(|(key, value)| !is_dropped(key, value)) {
         file.push(key, value);
     }
     for (number, brick) in volume.bricks.iter().enumerate() {
@@ -108,7 +134,9 @@ fn restore_fields(file: &mut StoreFile, volume: &Volume) {
 /// in order to write them back.
 fn preserved_fields(file: &StoreFile) -> Vec<(String, String)> {
     let is_preserved = |(key, value): &&(String, String)| match key.as_str() {
-        "type" => !["0", "2"].contains(&value.as_str()),
+        "type" => !value.parse().is_ok_and(|number| {
+            [volume_type::DISTRIBUTE, volume_type::REPLICATE, volume_type::DISPERSE].contains(&number)
+        }),
         key => FileKind::Info.has_field(key) && !FileKind::Info.is_written(key),
     };
     file.0.iter().filter(is_preserved).cloned().collect()
@@ -116,20 +144,20 @@ fn preserved_fields(file: &StoreFile) -> Vec<(String, String)> {
 
 /// The fields that precede the options in `vols/VOLUME/info`, for a volume that Lockstep created rather than
 /// took over from GlusterFS.
-fn standard_fields(volume: &Volume) -> StoreFile {
+fn standard_fields(volume: &Volume, (op_version, client_op_version): (u32, u32)) -> StoreFile {
     let mut file = StoreFile::default();
-    let sub_count = if volume.is_replicated() { volume.replicas } else { 0 };
-    let (op_version, client_op_version) = options::op_versions(&volume.options);
-    file.push("type", if volume.is_replicated() { 2 } else { 0 });
+    let sub_count = if volume.is_redundant() { volume.geometry.set_size() } else { 0 };
+    let (disperse_count, redundancy_count) = volume.geometry.disperse_counts();
+    file.push("type", volume.type_number());
     file.push("count", volume.bricks.len());
     file.push("status", volume.state as u32);
     file.push("sub_count", sub_count);
-    file.push("replica_count", volume.replicas);
-    if volume.has_arbiter {
+    file.push("replica_count", volume.geometry.replicas());
+    if volume.geometry.has_arbiter() {
         file.push("arbiter_count", 1);
     }
-    file.push("disperse_count", 0);
-    file.push("redundancy_count", 0);
+    file.push("disperse_count", disperse_count);
+    file.push("redundancy_count", redundancy_count);
     file.push("version", volume.version);
     file.push("transport-type", 0);
     file.push("volume-id", volume.id);
@@ -200,7 +228,28 @@ pub fn read_volume(name: &str, info: &StoreFile, bricks: &[StoreFile]) -> Result
     let number =
         |key: &str| info.get(key).and_then(|value| value.parse::<u32>().ok()).ok_or_else(|| missing(key));
     let text = |key: &str| info.get(key).map(str::to_owned).ok_or_else(|| missing(key));
-    number("type")?;
+    let geometry: Geometry = if number("type")? == volume_type::DISPERSE {
+        Geometry::Dispersed {
+            disperse_count: number("disperse_count")?,
+            redundancy_count: number("redundancy_count")?,
+        }
+    } else if info.get("disperse_count").is_some_and(|count| count != "0") {
+        return Refusal::new(format!(
+            "vols/{name}/info: `disperse_count=` is set, but `type=` is not that of a dispersed volume"
+        ));
+    } else {
+        Geometry::Replicated {
+            replicas: number("replica_count")?.max(1),
+            has_arbiter: info.get("arbiter_count").is_some_and(|count| count != "0"),
+        }
+    };
+    geometry.check().map_err(|refusal| Refusal(format!("vols/{name}/info: {refusal}")))?;
+    if number("count")? == 0 || !(number("count")? as usize).is_multiple_of(geometry.set_size()) {
+        return Refusal::new(format!(
+            "vols/{name}/info: `count=` is not a multiple of the {} count",
+            geometry.keyword()
+        ));
+    }
     let find = |line: &str| {
         bricks.iter().find(|file| {
             let (host, path) = (file.get("hostname").unwrap_or(""), file.get("path").unwrap_or(""));
@@ -232,8 +281,7 @@ pub fn read_volume(name: &str, info: &StoreFile, bricks: &[StoreFile]) -> Result
     let mut volume = Volume {
         name: name.to_owned(),
         id: Uuid::try_parse(&text("volume-id")?).map_err(|_| missing("volume-id"))?,
-        replicas: number("replica_count")?.max(1),
-        has_arbiter: info.get("arbiter_count").is_some_and(|count| count != "0"),
+        geometry,
         bricks: found,
         options: info.0.iter().filter(|(key, _)| !FileKind::Info.has_field(key)).cloned().collect(),
         user: text("username")?,
@@ -247,7 +295,7 @@ pub fn read_volume(name: &str, info: &StoreFile, bricks: &[StoreFile]) -> Result
         task: None,
         preserved: preserved_fields(info),
     };
-    if volume.preserved == preserved_fields(&standard_fields(&volume)) {
+    if volume.preserved == preserved_fields(&standard_fields(&volume, op_versions(&volume))) {
         volume.preserved.clear();
     }
     if !leaving.is_empty() {

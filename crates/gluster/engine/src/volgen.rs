@@ -1,4 +1,4 @@
-//! Generates the volfiles of clients, bricks and the self-heal daemon, byte for byte as GlusterFS 10.3 does
+//! Generates the volfiles of clients, bricks and the self-heal daemon, byte for byte as GlusterFS 10.3 and 11.1 do
 //! (`glusterd-volgen.c`).
 
 mod brick;
@@ -7,7 +7,7 @@ mod client;
 use std::collections::HashSet;
 
 use gluster_api::Volume;
-use gluster_conf::options::{self, Default, TABLE};
+use gluster_conf::options::{self, Default, Release, TABLE};
 use gluster_format::volfile::Volume as Node;
 
 pub use brick::{BrickContext, brick};
@@ -26,9 +26,9 @@ pub enum Trust {
 /// The translator types in the volume's client and brick graphs.
 pub fn translators(volume: &Volume) -> HashSet<String> {
     let context =
-        BrickContext { directory: "", shared_bricks: 1, bind_address: None, has_simple_quota: false };
+        BrickContext { directory: "", shared_bricks: 1, bind_address: None, has_simple_quota: true };
     let served = volume.bricks.first().map(|first| brick::graph(volume, first, &context));
-    let graphs = served.into_iter().chain([client::graph(volume, Trust::Untrusted)]);
+    let graphs = served.into_iter().chain([client::graph(volume, Trust::Untrusted, Release::V10)]);
     graphs.flat_map(|graph| graph.nodes).map(|node| node.kind).collect()
 }
 

@@ -18,7 +18,7 @@ use crate::tcp::{IO_TIMEOUT, MANAGEMENT_TLS_ADVICE, connect_glusterd, with_tls_a
 pub const PORT: u16 = 24007;
 
 /// The range of op-versions that this client supports (`GD_OP_VERSION_MIN`, `GD_OP_VERSION_MAX`).
-const OP_VERSIONS: (i64, i64) = (1, 100_000);
+const OP_VERSIONS: (i64, i64) = (1, gluster_conf::options::OP_VERSION_11 as i64);
 
 /// The volfile is fetched again after this long without a notification, because a silent server may be dead.
 const REFETCH_INTERVAL: Duration = Duration::from_secs(60);

@@ -10,6 +10,7 @@ mod adoption;
 mod brick_ops;
 mod brick_path;
 mod commands;
+mod compatibility;
 mod configuration;
 mod consensus;
 mod daemon;

@@ -2,6 +2,7 @@
 
 use gluster_api::BrickSpec;
 
+use crate::dispersal::DisperseOptions;
 use crate::session::{Cli, Failure, usage_error};
 
 /// Parses HOST:PATH and normalizes the path. Returns `None` unless the path is absolute and free of `..`.
@@ -61,19 +62,23 @@ pub struct ReplicaOptions {
     pub replicas: Option<u32>,
     /// `arbiter 1` was given.
     pub has_arbiter: bool,
+    /// The counts of a dispersed volume, if one of their keywords was given.
+    pub disperse: Option<DisperseOptions>,
 }
 
-/// Parses `replica N [arbiter 1]` and `transport tcp` in any order, and returns the remaining words.
+/// Parses `replica N [arbiter 1]`, the counts of a dispersed volume and `transport tcp` in any order, and returns the remaining words.
 ///
 /// # Errors
 /// If an option is invalid, repeated or unsupported.
 pub fn parse_replica_options<'a>(
     mut words: &'a [&'a str],
 ) -> Result<(ReplicaOptions, &'a [&'a str]), Failure> {
+    const MIXED: &str = "replicated-dispersed volume is not supported";
     let refused = |text: &str| Err(Failure::Usage(text.to_owned()));
     let (mut copies, mut has_transport) = (ReplicaOptions::default(), false);
     loop {
         match words {
+            ["replica", ..] if copies.disperse.is_some() => return refused(MIXED),
             ["replica", count, rest @ ..] => {
                 if copies.replicas.is_some() {
                     return refused("replica option given twice");
@@ -90,7 +95,7 @@ pub fn parse_replica_options<'a>(
                              replica will be the arbiter",
                         );
                     }
-                    (copies, words) = (ReplicaOptions { replicas: Some(3), has_arbiter: true }, rest);
+                    (copies.replicas, copies.has_arbiter, words) = (Some(3), true, rest);
                 }
             }
             ["transport", kind, rest @ ..] => {
@@ -106,10 +111,14 @@ pub fn parse_replica_options<'a>(
                 (has_transport, words) = (true, rest);
             }
             ["arbiter", ..] => return refused("arbiter option must be preceded by replica option."),
-            ["disperse" | "disperse-data" | "redundancy" | "thin-arbiter", ..] => {
-                return Err(Failure::Refused(
-                    "dispersed volumes and thin arbiters are not a part of Lockstep".into(),
-                ));
+            [keyword @ ("disperse" | "disperse-data" | "redundancy"), rest @ ..] => {
+                if copies.replicas.is_some() {
+                    return refused(MIXED);
+                }
+                words = copies.disperse.get_or_insert_default().read(keyword, rest)?;
+            }
+            ["thin-arbiter", ..] => {
+                return Err(Failure::Refused("thin arbiters are not a part of Lockstep".into()));
             }
             [] | ["replica" | "transport"] => return refused(""),
             _ => return Ok((copies, words)),
@@ -148,9 +157,12 @@ mod tests {
     fn replica_options_are_parsed() {
         let (read, rest) =
             parse_replica_options(&["replica", "2", "transport", "tcp", "a:/b"]).expect("copies");
-        assert_eq!((read, rest), (ReplicaOptions { replicas: Some(2), has_arbiter: false }, &["a:/b"][..]));
+        assert_eq!(
+            (read, rest),
+            (ReplicaOptions { replicas: Some(2), has_arbiter: false, disperse: None }, &["a:/b"][..])
+        );
         let (read, _) = parse_replica_options(&["replica", "2", "arbiter", "1", "a:/b"]).expect("copies");
-        assert_eq!(read, ReplicaOptions { replicas: Some(3), has_arbiter: true });
+        assert_eq!(read, ReplicaOptions { replicas: Some(3), has_arbiter: true, disperse: None });
         assert!(parse_replica_options(&["replica", "1", "a:/b"]).is_err());
         assert!(parse_replica_options(&["arbiter", "1", "a:/b"]).is_err());
     }

@@ -48,6 +48,7 @@ const OPTIONS: &[Keyword<Action>] = &[
     Keyword::new("log-level=LEVEL", "Ignored", Action::Ignore),
     Keyword::new("nolog", "Ignored", Action::Ignore),
     Keyword::new("wignore-partition", "Ignored", Action::Ignore),
+    Keyword::new("secure-mgmt=BOOL", "Ignored: the CLI uses a local socket", Action::Ignore),
     Keyword::new("inet6", "Ignored", Action::Ignore),
     Keyword::new("remote-host=HOST", "Refused: glusterd accepts local commands only", Action::RemoteHost),
 ];

@@ -8,6 +8,7 @@
 
 mod bricks;
 mod command_line;
+mod dispersal;
 mod handover;
 mod names;
 mod option_help;

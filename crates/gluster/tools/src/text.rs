@@ -3,7 +3,9 @@
 use std::fmt::Write as _;
 
 use gluster_api::rebalance::NodeState;
-use gluster_api::{BrickStatistics, PeerStatus, ProcessRole, ProcessStatus, Volume, default_options};
+use gluster_api::{
+    BrickStatistics, Geometry, PeerStatus, ProcessRole, ProcessStatus, Volume, default_options,
+};
 use gluster_format::statistics::{FopStats, OPERATIONS, Period};
 
 /// The width of the first column of `volume status` (`CLI_VOL_STATUS_BRICK_LEN`).
@@ -16,12 +18,16 @@ const SIZES_PER_LINE: usize = 3;
 const RULE: &str = "------------------------------------------------------------------------------";
 
 fn count(volume: &Volume) -> String {
-    let (bricks, copies) = (volume.bricks.len(), volume.replicas);
-    match (volume.is_replicated(), volume.has_arbiter) {
-        (false, _) => bricks.to_string(),
-        (true, false) => format!("{} x {copies} = {bricks}", volume.subvolume_count()),
-        (true, true) => format!("{} x ({} + 1) = {bricks}", volume.subvolume_count(), copies - 1),
-    }
+    let (bricks, sets) = (volume.bricks.len(), volume.subvolume_count());
+    let (size, extra): (u32, u32) = match volume.geometry {
+        Geometry::Replicated { replicas: ..=1, .. } => return bricks.to_string(),
+        Geometry::Replicated { replicas, has_arbiter: false } => {
+            return format!("{sets} x {replicas} = {bricks}");
+        }
+        Geometry::Replicated { replicas, has_arbiter: true } => (replicas, 1),
+        Geometry::Dispersed { disperse_count, redundancy_count } => (disperse_count, redundancy_count),
+    };
+    format!("{sets} x ({} + {extra}) = {bricks}", size.saturating_sub(extra))
 }
 
 /// Formats `volume info` for one volume. The 2013 form omits the volume id and the default options.

@@ -7,7 +7,7 @@ mod rebalancing;
 mod set;
 mod status;
 
-use gluster_api::Request;
+use gluster_api::{BrickSpec, Geometry, Request};
 
 use crate::bricks::{self, ReplicaOptions};
 use crate::session::{Cli, Failure, usage_error};
@@ -24,7 +24,7 @@ pub fn command(gluster: &Cli, verb: &str, rest: &[&str]) -> Result<String, Failu
         ("info", [] | ["all"]) => info::info(gluster, None),
         ("info", [name]) => info::info(gluster, Some(name)),
         ("get", [name, key]) => info::get(gluster, name, key),
-        ("set", ["help"]) => Ok(info::set_help()),
+        ("set", ["help"]) => Ok(info::set_help(gluster)),
         ("set", [name, words @ ..]) => set::set(gluster, name, words),
         ("reset", [name]) | ("reset", [name, "force"]) => set::reset(gluster, name, None),
         ("reset", [name, key]) | ("reset", [name, key, "force"]) => set::reset(gluster, name, Some(key)),
@@ -162,7 +162,7 @@ fn split_force<'a>(words: &'a [&'a str]) -> (&'a [&'a str], bool) {
 
 fn create(gluster: &Cli, name: &str, words: &[&str]) -> Result<String, Failure> {
     names::check(name)?;
-    let (ReplicaOptions { replicas, has_arbiter }, words) = bricks::parse_replica_options(words)?;
+    let (ReplicaOptions { replicas, has_arbiter, disperse }, words) = bricks::parse_replica_options(words)?;
     bricks::confirm_replica_2(gluster, replicas, words)?;
     let (words, force) = split_force(words);
     let done = if gluster.is_era_2013 {
@@ -170,11 +170,15 @@ fn create(gluster: &Cli, name: &str, words: &[&str]) -> Result<String, Failure> 
     } else {
         format!("volume create: {name}: success: please start the volume to access data\n")
     };
+    let bricks: Vec<BrickSpec> = bricks::parse_bricks(words)?;
+    let geometry: Geometry = match disperse {
+        Some(counts) => counts.geometry(bricks.len() as u32, |question| gluster.confirm(question))?,
+        None => Geometry::Replicated { replicas: replicas.unwrap_or(1), has_arbiter },
+    };
     let request = Request::Create {
         volume: name.to_owned(),
-        replicas: replicas.unwrap_or(1),
-        has_arbiter,
-        bricks: bricks::parse_bricks(words)?,
+        geometry,
+        bricks,
         force: force || gluster.forces_bricks(),
     };
     execute_on_volume(gluster, &request, "create", "volCreate", name, &done)
@@ -214,7 +218,9 @@ fn delete(gluster: &Cli, name: &str) -> Result<String, Failure> {
 }
 
 fn add_brick(gluster: &Cli, name: &str, words: &[&str]) -> Result<String, Failure> {
-    let (ReplicaOptions { replicas, has_arbiter }, words) = bricks::parse_replica_options(words)?;
+    let (ReplicaOptions { replicas, has_arbiter, disperse }, rest) = bricks::parse_replica_options(words)?;
+    // The counts of a dispersed volume cannot change, so their keywords are read as bricks.
+    let words: &[&str] = if disperse.is_some() { words } else { rest };
     bricks::confirm_replica_2(gluster, replicas, words)?;
     let (words, force) = split_force(words);
     let request = Request::AddBricks {

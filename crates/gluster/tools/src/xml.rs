@@ -106,12 +106,11 @@ pub fn info(volumes: &[&Volume], is_of_one: bool) -> String {
 }
 
 fn volume_info(volume: &Volume) -> Node {
-    /// The offset that upstream's `get_vol_type` adds for a distributed-replicated volume.
+    /// The offset that upstream's `get_vol_type` adds for a volume of several sets.
     const DISTRIBUTED: u32 = 5;
-    let number = match (volume.is_replicated(), volume.subvolume_count() > 1) {
-        (false, _) => 0,
-        (true, is_distributed) => 2 + if is_distributed { DISTRIBUTED } else { 0 },
-    };
+    let has_sets: bool = volume.is_redundant() && volume.subvolume_count() > 1;
+    let number: u32 = volume.type_number() + if has_sets { DISTRIBUTED } else { 0 };
+    let (disperse_count, redundancy_count) = volume.geometry.disperse_counts();
     // libxml2 writes mixed content on one line.
     let brick = |(index, brick): (usize, &gluster_api::Brick)| {
         let (id, name) = (brick.server, escaped(&brick.to_string()));
@@ -132,10 +131,10 @@ fn volume_info(volume: &Volume) -> Node {
             text("snapshotCount", 0),
             text("brickCount", volume.bricks.len()),
             text("distCount", volume.subvolume_count()),
-            text("replicaCount", volume.replicas),
-            text("arbiterCount", u8::from(volume.has_arbiter)),
-            text("disperseCount", 0),
-            text("redundancyCount", 0),
+            text("replicaCount", volume.geometry.replicas()),
+            text("arbiterCount", u8::from(volume.geometry.has_arbiter())),
+            text("disperseCount", disperse_count),
+            text("redundancyCount", redundancy_count),
             text("type", number),
             text("typeStr", volume.type_name()),
             text("transport", 0),

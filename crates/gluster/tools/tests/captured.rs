@@ -32,8 +32,7 @@ fn volume() -> Volume {
     Volume {
         name: "webData".into(),
         id: id("d17bae8d-561f-42aa-97f2-219796e5cbde"),
-        replicas: 2,
-        has_arbiter: false,
+        geometry: gluster_api::Geometry::replicated(2),
         bricks: bricks.collect(),
         options,
         user: String::new(),
@@ -148,7 +147,9 @@ fn volume_info_of_2013() {
 #[test]
 fn volume_get_all() {
     assert_eq!(
-        text::options(options::list(&volume().options, "all").expect("options").into_iter()),
+        text::options(
+            options::list(&volume().options, "all", options::Release::V10).expect("options").into_iter()
+        ),
         captured!("volume-get-all")
     );
 }

@@ -5,11 +5,12 @@ pub(super) mod cases;
 mod commands;
 mod load;
 mod logical_volumes;
+mod management;
 mod options;
 mod pool;
 pub(super) mod posix;
 mod takeover;
-mod version;
+pub(super) mod version;
 pub(super) mod volume;
 
 use std::fs;
@@ -142,7 +143,19 @@ const BRICKS: &[Scenario<GlusterContext>] = &[
     scenario("handed-back-under-load", false, |_| {
         switch_under_load(Implementation::Lockstep, Implementation::GlusterFs, Setup::default())
     }),
-    scenario("a-pool-taken-over-and-handed-back", false, |_| takeover::there_and_back()),
+    scenario("a-pool-taken-over-and-handed-back", false, |_| takeover::there_and_back("replica 2")),
+    scenario("a-dispersed-pool-taken-over-and-handed-back", false, |_| {
+        takeover::there_and_back("disperse 4 redundancy 1")
+    }),
+    scenario("needed-fragments-stay", false, |_| management::needed_fragments_stay()),
+    scenario("server-quorum", false, |_| management::server_quorum(Implementation::Lockstep)),
+    scenario("server-quorum-of-the-original", false, |_| {
+        management::server_quorum(Implementation::GlusterFs)
+    }),
+    scenario("managed-groups", false, |_| management::managed_groups(Implementation::Lockstep)),
+    scenario("managed-groups-of-the-original", false, |_| {
+        management::managed_groups(Implementation::GlusterFs)
+    }),
     scenario("options-have-classes", true, |_| options::have_classes()),
     scenario("options-while-served", true, |_| options_reach_mounted_clients(Implementation::Lockstep)),
     scenario("options-while-served-by-the-original", false, |_| {

@@ -66,15 +66,20 @@ fn a_pool_of_glusterfs_is_held_repaired_and_adopted() {
         "gluster volume set kept features.worm-file-level off && gluster volume reset plain features.trash",
     );
     lab.wait_until(TIMEOUT, "a", &runs("kept"));
-    let refused = lab.expect_status("a", "touch /var/lib/glusterd/secure-access && gluster adopt", 1);
-    assert!(refused.contains("secure-access is unsupported"), "{refused}");
+    let restart =
+        |options: &str| lab.inside("a", &format!("{STOP_GLUSTERD}; glusterd -p /run/glusterd.pid {options}"));
+    restart("--xlator-option rpc-auth-allow-insecure=off");
+    let refused = lab.expect_status("a", "gluster adopt", 1);
+    assert!(refused.contains("rpc-auth-allow-insecure=off is unsupported"), "{refused}");
     let refused = lab.expect_status("b", "mkdir /v && mount -t glusterfs 10.1.0.2:/plain /v", 32);
     assert!(refused.contains("Permission denied"), "{refused}");
-    lab.inside("a", "rm /var/lib/glusterd/secure-access && gluster adopt");
+    restart("");
+    lab.inside("a", "gluster adopt");
 
     let info = lab.inside("a", "gluster volume info plain");
-    let refused = lab.expect_status("a", "gluster volume set plain group virt", 1);
-    assert!(refused.contains("features.shard=on is unsupported"), "{refused}");
+    let group = "printf 'features.shard=on\\nnetwork.compression=on\\n' > /var/lib/glusterd/groups/own";
+    let refused = lab.expect_status("a", &format!("{group} && gluster volume set plain group own"), 1);
+    assert!(refused.contains("network.compression=on is unsupported"), "{refused}");
     assert_eq!(lab.inside("a", "gluster volume info plain"), info);
     lab.inside(
         "a",

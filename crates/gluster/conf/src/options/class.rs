@@ -18,15 +18,18 @@ pub const STATISTICS: Support =
     NoEffect("statistics come from `gluster volume profile` and `lockstep metrics`");
 pub const THREADS: Support = NoEffect("Lockstep sizes its own thread pools");
 pub const OBSOLETE: Support = NoEffect("GlusterFS 10 on Linux ignores it too");
-pub const DISPERSAL: Support =
-    NoEffect("it tunes how GlusterFS's client batches locks, versions and heals of fragments");
+pub const DISPERSAL: Support = NoEffect("it tunes how GlusterFS's client caches, writes and heals fragments");
 
 // Lockstep behaves the same with either value.
+pub const ALWAYS_DIRTY: Support = NoEffect("every change of a dispersed file sets the dirty mark");
 pub const ALWAYS_DURABLE: Support =
     NoEffect("a rebalance always flushes a copy before it removes the source");
 pub const ALWAYS_NAMES: Support = NoEffect("bricks always record the names of a file");
 pub const ALWAYS_SHA256: Support = NoEffect("bricks always use SHA-256 for heal checksums");
+pub const DH_PARAMETERS: Support = NoEffect("Lockstep's key exchange uses only elliptic curves");
 pub const FORCE_MIGRATION: Support = NoEffect("a rebalance moves files safely while they are written");
+pub const FRAGMENT_HEALS: Support =
+    NoEffect("mounts heal only names, and the self-heal daemon heals the rest");
 pub const LOCK_MIGRATION: Support = NoEffect("a rebalance leaves locked files where they are");
 pub const SAME_TIMES: Support = NoEffect("features.ctime already gives all replicas the same times");
 pub const SEND_GIDS: Support = NoEffect("it follows from server.manage-gids");

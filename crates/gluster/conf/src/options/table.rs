@@ -1,5 +1,5 @@
-//! The volume option table: `glusterd_volopt_map` of GlusterFS 10.3 in its order, with each translator's
-//! default and limits.
+//! The volume option table: `glusterd_volopt_map` of GlusterFS 10.3 and 11.1 in its order, with each
+//! translator's default and limits.
 
 use support::Support::Implemented;
 
@@ -13,12 +13,12 @@ const ANY_SIZE: super::ValueType = Size(0, i64::MAX);
 const ANY_TIME: super::ValueType = Seconds(0, i64::MAX);
 const LEVELS: &[&str] = &["DEBUG", "WARNING", "ERROR", "INFO", "CRITICAL", "NONE", "TRACE"];
 
-/// The options of GlusterFS 10.3. Columns: key, translator, name in the volfile, default, value type,
-/// op-version, support class.
+/// Columns: key, translator, name in the volfile, default, value type, op-version, support class.
 #[rustfmt::skip]
 pub const TABLE: &[VolumeOption] = &[
     row("cluster.lookup-unhashed", "cluster/distribute", "lookup-unhashed", Translator("on"), OneOf(&["auto", "yes", "no", "enable", "disable", "1", "0", "on", "off"]), Clients(1), class::LOOKUPS),
     row("cluster.lookup-optimize", "cluster/distribute", "lookup-optimize", Translator("on"), Boolean, Clients(30702), Implemented),
+    row("cluster.rmdir-optimize", "cluster/distribute", "rmdir-optimize", Translator("on"), Boolean, Clients(110000), class::LOOKUPS),
     row("cluster.min-free-disk", "cluster/distribute", "min-free-disk", Translator("10%"), PercentOrSize, Clients(1), Implemented),
     row("cluster.min-free-inodes", "cluster/distribute", "min-free-inodes", Translator("5%"), Percent, Clients(1), Implemented),
     row("cluster.rebalance-stats", "cluster/distribute", "rebalance-stats", Translator("off"), Boolean, Clients(2), class::STATISTICS),
@@ -52,10 +52,10 @@ pub const TABLE: &[VolumeOption] = &[
     row("cluster.metadata-change-log", "cluster/replicate", "metadata-change-log", Translator("on"), Boolean, Clients(1), class::OBSOLETE),
     row("cluster.data-self-heal-algorithm", "cluster/replicate", "data-self-heal-algorithm", Absent, OneOf(&["diff", "full"]), Clients(1), Implemented),
     row("cluster.eager-lock", "cluster/replicate", "eager-lock", Translator("on"), Boolean, Clients(1), class::REPLICATION),
-    row("disperse.eager-lock", "cluster/disperse", "eager-lock", Translator("on"), Boolean, Clients(30710), class::DISPERSAL),
-    row("disperse.other-eager-lock", "cluster/disperse", "other-eager-lock", Translator("on"), Boolean, Clients(31300), class::DISPERSAL),
-    row("disperse.eager-lock-timeout", "cluster/disperse", "eager-lock-timeout", Translator("1"), Int(1, 60), Clients(40000), class::DISPERSAL),
-    row("disperse.other-eager-lock-timeout", "cluster/disperse", "other-eager-lock-timeout", Translator("1"), Int(1, 60), Clients(40000), class::DISPERSAL),
+    row("disperse.eager-lock", "cluster/disperse", "eager-lock", Translator("on"), Boolean, Clients(30710), Implemented),
+    row("disperse.other-eager-lock", "cluster/disperse", "other-eager-lock", Translator("on"), Boolean, Clients(31300), Implemented),
+    row("disperse.eager-lock-timeout", "cluster/disperse", "eager-lock-timeout", Translator("1"), Int(1, 60), Clients(40000), Implemented),
+    row("disperse.other-eager-lock-timeout", "cluster/disperse", "other-eager-lock-timeout", Translator("1"), Int(1, 60), Clients(40000), Implemented),
     row("cluster.quorum-type", "cluster/replicate", "quorum-type", Translator("none"), OneOf(&["none", "auto", "fixed"]), Clients(1), Implemented),
     row("cluster.quorum-count", "cluster/replicate", "quorum-count", Absent, Int(1, 2147483647), Clients(1), Implemented),
     row("cluster.choose-local", "cluster/replicate", "choose-local", Translator("true"), Boolean, Clients(2), Implemented),
@@ -182,7 +182,7 @@ pub const TABLE: &[VolumeOption] = &[
     row("ssl.crl-path", "rpc-transport/socket", "!ssl-crl-path", Absent, Any, Bricks(30704), Implemented),
     row("ssl.certificate-depth", "rpc-transport/socket", "!ssl-cert-depth", Absent, Any, Bricks(30600), Implemented),
     row("ssl.cipher-list", "rpc-transport/socket", "!ssl-cipher-list", Absent, Any, Bricks(30600), Implemented),
-    row("ssl.dh-param", "rpc-transport/socket", "!ssl-dh-param", Absent, Any, Bricks(30704), Implemented),
+    row("ssl.dh-param", "rpc-transport/socket", "!ssl-dh-param", Absent, Any, Bricks(30704), class::DH_PARAMETERS),
     row("ssl.ec-curve", "rpc-transport/socket", "!ssl-ec-curve", Absent, Any, Bricks(30704), Implemented),
     row("transport.address-family", "protocol/server", "!address-family", Absent, Any, Bricks(30704), Implemented),
     row("performance.write-behind", "performance/write-behind", "!perf", Volfile("on"), Boolean, Clients(1), class::CACHES),
@@ -344,11 +344,11 @@ pub const TABLE: &[VolumeOption] = &[
     row("ganesha.enable", "mgmt/ganesha", "ganesha.enable", Volfile("off"), Boolean, Bricks(70000), class::GANESHA),
     row("features.leases", "features/leases", "leases", Volfile("off"), Boolean, Bricks(30800), class::LEASES),
     row("features.lease-lock-recall-timeout", "features/leases", "lease-lock-recall-timeout", Translator("60"), ANY_INT, Bricks(30800), class::FOR_LEASES),
-    row("disperse.background-heals", "cluster/disperse", "background-heals", Translator("8"), Int(0, 256), Clients(30703), class::DISPERSAL),
-    row("disperse.heal-wait-qlength", "cluster/disperse", "heal-wait-qlength", Translator("128"), Int(0, 65536), Clients(30703), class::DISPERSAL),
+    row("disperse.background-heals", "cluster/disperse", "background-heals", Translator("8"), Int(0, 256), Clients(30703), class::FRAGMENT_HEALS),
+    row("disperse.heal-wait-qlength", "cluster/disperse", "heal-wait-qlength", Translator("128"), Int(0, 65536), Clients(30703), class::FRAGMENT_HEALS),
     row("cluster.heal-timeout", "cluster/disperse", "!heal-timeout", Translator("600"), Int(60, 2147483647), Bricks(30703), Implemented),
     row("dht.force-readdirp", "cluster/distribute", "use-readdirp", Translator("on"), Boolean, Clients(30705), class::LOOKUPS),
-    row("disperse.read-policy", "cluster/disperse", "read-policy", Translator("gfid-hash"), OneOf(&["round-robin", "gfid-hash"]), Clients(30706), class::DISPERSAL),
+    row("disperse.read-policy", "cluster/disperse", "read-policy", Translator("gfid-hash"), OneOf(&["round-robin", "gfid-hash"]), Clients(30706), Implemented),
     row("cluster.shd-max-threads", "cluster/replicate", "shd-max-threads", Translator("1"), Int(1, 64), Clients(30712), Implemented),
     row("cluster.shd-wait-qlength", "cluster/replicate", "shd-wait-qlength", Translator("1024"), Int(1, 655536), Clients(30712), class::REPLICATION),
     row("cluster.locking-scheme", "cluster/replicate", "locking-scheme", Translator("full"), OneOf(&["full", "granular"]), Clients(30712), class::REPLICATION),
@@ -359,10 +359,10 @@ pub const TABLE: &[VolumeOption] = &[
     row("features.locks-monkey-unlocking", "features/locks", "monkey-unlocking", Translator("false"), Boolean, Bricks(30900), class::DEBUGGING),
     row("features.locks-notify-contention", "features/locks", "notify-contention", Translator("yes"), Boolean, Bricks(40000), Implemented),
     row("features.locks-notify-contention-delay", "features/locks", "notify-contention-delay", Translator("5"), Int(0, 60), Bricks(40000), Implemented),
-    row("disperse.shd-max-threads", "cluster/disperse", "shd-max-threads", Translator("1"), Int(1, 64), Clients(30900), class::DISPERSAL),
+    row("disperse.shd-max-threads", "cluster/disperse", "shd-max-threads", Translator("1"), Int(1, 64), Clients(30900), Implemented),
     row("disperse.shd-wait-qlength", "cluster/disperse", "shd-wait-qlength", Translator("1024"), Int(1, 65536), Clients(30900), class::DISPERSAL),
-    row("disperse.cpu-extensions", "cluster/disperse", "cpu-extensions", Translator("auto"), OneOf(&["none", "auto", "x64", "sse", "avx"]), Clients(30900), class::DISPERSAL),
-    row("disperse.self-heal-window-size", "cluster/disperse", "self-heal-window-size", Translator("32"), Int(1, 1024), Clients(31100), class::DISPERSAL),
+    row("disperse.cpu-extensions", "cluster/disperse", "cpu-extensions", Translator("auto"), OneOf(&["none", "auto", "x64", "sse", "avx"]), Clients(30900), Implemented),
+    row("disperse.self-heal-window-size", "cluster/disperse", "self-heal-window-size", Translator("32"), Int(1, 1024), Clients(31100), Implemented),
     row("cluster.use-compound-fops", "cluster/replicate", "use-compound-fops", Volfile("off"), Boolean, Clients(30804), class::OBSOLETE),
     row("performance.parallel-readdir", "performance/readdir-ahead", "parallel-readdir", Volfile("off"), Boolean, Bricks(31000), class::CACHES),
     row("performance.rda-request-size", "performance/readdir-ahead", "rda-request-size", Volfile("131072"), Size(4096, 131072), Clients(30901), class::CACHES),
@@ -376,7 +376,7 @@ pub const TABLE: &[VolumeOption] = &[
     row("cluster.brick-graceful-cleanup", "mgmt/glusterd", "brick-graceful-cleanup", Volfile("disable"), Boolean, Bricks(90000), class::FOR_MULTIPLEXING),
     row("glusterd.vol_count_per_thread", "mgmt/glusterd", "vol_count_per_thread", Volfile("100"), Int(5, 200), Bricks(70000), class::THREADS),
     row("cluster.max-bricks-per-process", "mgmt/glusterd", "max-bricks-per-process", Volfile("250"), Int(0, i64::MAX), Bricks(31200), class::FOR_MULTIPLEXING),
-    row("disperse.optimistic-change-log", "cluster/disperse", "optimistic-change-log", Translator("on"), Boolean, Clients(31001), class::DISPERSAL),
+    row("disperse.optimistic-change-log", "cluster/disperse", "optimistic-change-log", Translator("on"), Boolean, Clients(31001), class::ALWAYS_DIRTY),
     row("disperse.stripe-cache", "cluster/disperse", "stripe-cache", Translator("4"), Int(0, 10), Clients(40000), class::DISPERSAL),
     row("cluster.halo-enabled", "cluster/replicate", "halo-enabled", Translator("False"), Boolean, Clients(31100), class::HALO),
     row("cluster.halo-shd-max-latency", "cluster/replicate", "halo-shd-max-latency", Translator("99999"), Int(1, 99999), Clients(31100), class::FOR_HALO),
@@ -410,14 +410,8 @@ pub const TABLE: &[VolumeOption] = &[
     row("features.cloudsync-store-id", "features/cloudsync", "cloudsync-store-id", Absent, Any, Clients(70000), class::FOR_CLOUDSYNC),
     row("features.cloudsync-product-id", "features/cloudsync", "cloudsync-product-id", Absent, Any, Clients(70000), class::FOR_CLOUDSYNC),
     row("features.acl", "features/access-control", "!features", Volfile("enable"), Boolean, Bricks(80000), class::NO_ACL),
+    row("feature.simple-quota-pass-through", "features/simple-quota", "pass-through", Volfile("true"), Boolean, Bricks(110000), class::QUOTA),
+    row("feature.simple-quota.use-backend", "features/simple-quota", "use-backend", Volfile("false"), Boolean, Bricks(110000), class::FOR_QUOTA),
     row("cluster.use-anonymous-inode", "cluster/replicate", "use-anonymous-inode", Volfile("yes"), Boolean, Clients(90000), Implemented),
     row("rebalance.ensure-durability", "cluster/distribute", "ensure-durability", Translator("on"), Boolean, Clients(100000), class::ALWAYS_DURABLE),
-];
-
-/// The options that GlusterFS 11 added. `volume get VOLUME all` omits them, to match the output of 10.3.
-#[rustfmt::skip]
-pub const SINCE_11: &[VolumeOption] = &[
-    row("cluster.rmdir-optimize", "cluster/distribute", "rmdir-optimize", Translator("on"), Boolean, Clients(110000), class::LOOKUPS),
-    row("feature.simple-quota-pass-through", "features/simple-quota", "pass-through", Translator("true"), Boolean, Bricks(110000), class::QUOTA),
-    row("feature.simple-quota.use-backend", "features/simple-quota", "use-backend", Translator("false"), Boolean, Bricks(110000), class::FOR_QUOTA),
 ];

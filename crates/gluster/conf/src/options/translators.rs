@@ -5,7 +5,7 @@ use support::Risk::{Degraded, Unsafe};
 use support::Support::{self, Implemented, NoEffect};
 use support::Unsupported;
 
-use super::{NEUTRAL, all, class};
+use super::{NEUTRAL, all, class, tls};
 
 /// Marks a translator that does nothing until one of its options switches it on.
 const IDLE: Support = NoEffect("it is idle until an option switches it on");
@@ -203,6 +203,9 @@ pub(crate) fn generated_option(kind: &str, name: &str, value: &str) -> Option<Su
     let (.., support) = GENERATED
         .iter()
         .find(|(kinds, names, _)| matches_pattern(kinds, base(kind)) && matches_pattern(names, name))?;
+    if let Some(support) = tls::socket_support(name, value) {
+        return Some(support);
+    }
     let is_off: bool = boolean(value) == Some(false);
     Some(if matches!(support, Support::Unsupported(..)) && is_off { NEUTRAL } else { *support })
 }

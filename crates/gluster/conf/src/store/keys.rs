@@ -6,7 +6,7 @@ use gluster_format::volfile::boolean;
 use support::Risk::{Degraded, Unsafe};
 use support::Support::{self, Implemented, NoEffect, Unsupported};
 
-use crate::options::{self, NEUTRAL, class, matches_pattern};
+use crate::options::{self, NEUTRAL, class, matches_pattern, tls};
 
 /// A kind of key-value file that glusterd reads.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -37,7 +37,11 @@ const NO_RDMA: Support = NoEffect("GlusterFS 10 has no RDMA transport either");
 const ANY_PORT: Support = Unsupported(Unsafe, "Lockstep's glusterd answers clients on any source port");
 
 const INFO: &[KeyRow] = &[
-    ("type", Unsupported(Unsafe, "Lockstep serves only distributed and replicated volumes"), &["0", "2"]),
+    (
+        "type",
+        Unsupported(Unsafe, "Lockstep serves only distributed, replicated and dispersed volumes"),
+        &["0", "2", "4"],
+    ),
     ("count", Implemented, &[]),
     ("status", Implemented, &[]),
     ("sub_count", Implemented, &[]),
@@ -49,8 +53,8 @@ const INFO: &[KeyRow] = &[
     ("password", Implemented, &[]),
     ("brick-*", Implemented, &[]),
     ("stripe_count", Unsupported(Unsafe, "Lockstep has no striped volumes"), &["0", "1"]),
-    ("disperse_count", Unsupported(Unsafe, "Lockstep has no dispersed volumes"), &["0"]),
-    ("redundancy_count", NoEffect("it applies only to dispersed volumes"), &[]),
+    ("disperse_count", Implemented, &[]),
+    ("redundancy_count", Implemented, &[]),
     ("thin_arbiter_count", class::THIN_ARBITER, &["0"]),
     // An earlier release dropped `thin_arbiter_count` at `adopt`. Such a volume already runs as a plain
     // replica.
@@ -212,6 +216,9 @@ impl FileKind {
         let Some((_, support, accepted)) = self.row(key) else {
             return options::support(key, value).filter(|_| matches!(self, Self::Info | Self::Options));
         };
+        if let Some(support) = tls::socket_support(key, value) {
+            return Some(support);
+        }
         // Only `on` and `off` match their synonyms: the numbers in these files are counts, not booleans.
         let is_same =
             |word: &&str| *word == value || ["on", "off"].contains(word) && boolean(word) == boolean(value);

@@ -1,6 +1,6 @@
 //! Applies `add-brick`, `replace-brick` and `reset-brick`.
 
-use gluster_api::{Brick, Refusal, Volume, VolumeState};
+use gluster_api::{Brick, Geometry, Refusal, Volume, VolumeState};
 
 use super::create::check_order;
 use super::{NewBrick, Pool};
@@ -15,11 +15,16 @@ impl Pool {
         force: bool,
     ) -> Result<(), Refusal> {
         let before = self.volume(name)?;
-        let wanted = replicas.unwrap_or(before.replicas);
+        if before.is_dispersed() && replicas.is_some() {
+            return Refusal::new(format!(
+                "Volume {name} cannot be converted from dispersed to replicated-dispersed"
+            ));
+        }
+        let wanted: usize = replicas.map_or(before.geometry.set_size(), |replicas| replicas as usize);
         let each = added_to_each_set(before, wanted, has_arbiter, new.len())?;
         self.check_bricks(new)?;
         if each.is_none() && !force {
-            check_order(new, before.replicas as usize)?;
+            check_order(new, before.geometry)?;
         }
         self.change_volume(name, |volume| {
             let first = next_number(volume);
@@ -29,10 +34,9 @@ impl Pool {
                 None => volume.bricks.extend(numbered),
                 Some(each) => {
                     let old = std::mem::take(&mut volume.bricks);
-                    let sets = old.chunks(volume.replicas as usize).zip(numbered.chunks(each));
+                    let sets = old.chunks(volume.geometry.set_size()).zip(numbered.chunks(each));
                     volume.bricks = sets.flat_map(|(old, new)| old.iter().chain(new)).cloned().collect();
-                    volume.replicas = wanted;
-                    volume.has_arbiter |= has_arbiter;
+                    volume.geometry = Geometry::Replicated { replicas: wanted as u32, has_arbiter };
                 }
             }
             Ok(())
@@ -46,7 +50,7 @@ impl Pool {
         if volume.state != VolumeState::Started {
             return Refusal::new(format!("volume: {name} is not started"));
         }
-        if !volume.is_replicated() {
+        if !volume.is_redundant() {
             return Refusal::new(
                 "replace-brick is not permitted on distribute only volumes. Please use add-brick and remove-brick operations \
                  instead.",
@@ -77,18 +81,18 @@ fn next_number(volume: &Volume) -> usize {
 /// the bricks form new sets.
 fn added_to_each_set(
     volume: &Volume,
-    wanted: u32,
+    wanted: usize,
     has_arbiter: bool,
     count: usize,
 ) -> Result<Option<usize>, Refusal> {
-    let (have, wanted) = (volume.replicas as usize, wanted as usize);
+    let have: usize = volume.geometry.set_size();
     if wanted < have {
         return Refusal::new(format!(
             "Incorrect replica count ({wanted}) supplied. Volume already has ({have})"
         ));
     }
     if wanted == have {
-        if has_arbiter && !volume.has_arbiter {
+        if has_arbiter && !volume.geometry.has_arbiter() {
             return Refusal::new("Cannot convert replica 3 volume to arbiter volume.");
         }
         if count == 0 || !count.is_multiple_of(have) {
@@ -96,7 +100,7 @@ fn added_to_each_set(
         }
         return Ok(None);
     }
-    if volume.has_arbiter {
+    if volume.geometry.has_arbiter() {
         return Refusal::new("Increasing replica count for arbiter volumes is not supported.");
     }
     if volume.state == VolumeState::Stopped {

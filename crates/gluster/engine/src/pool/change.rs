@@ -2,6 +2,7 @@
 
 use gluster_api::rebalance::{RebalanceMode, RemovalStep};
 use gluster_api::{HealFeature, Refusal, Volume, VolumeState};
+use gluster_conf::options::OP_VERSION_11;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -90,6 +91,8 @@ pub enum Change {
         /// The task id for the data migration, if the subcommand is `remove-brick … start`.
         id: Uuid,
     },
+    /// Raises the pool's op-version (`volume set all cluster.op-version`).
+    RaiseOpVersion(u32),
     /// `gluster hand-back`: freezes the configuration.
     HandBack,
     /// `gluster adopt` on a pool that was handed back: allows changes again.
@@ -117,6 +120,7 @@ impl Pool {
                 self.is_handed_back = false;
                 Ok(())
             }
+            Change::RaiseOpVersion(version) => self.raise_op_version(*version),
             Change::AddPeer(peer) => self.add_peer(peer),
             Change::NamePeer { peer, name } => self.name_peer(*peer, name),
             Change::RemovePeer { peer } => self.remove_peer(*peer),
@@ -152,6 +156,22 @@ impl Pool {
         change(&mut changed)?;
         changed.version += 1;
         *volume = changed;
+        Ok(())
+    }
+
+    fn raise_op_version(&mut self, version: u32) -> Result<(), Refusal> {
+        let current: u32 = self.op_version();
+        if !(1..=OP_VERSION_11).contains(&version) {
+            return Refusal::new(format!(
+                "Required op_version ({version}) is not supported. Max supported op version is {OP_VERSION_11}"
+            ));
+        }
+        if version <= current {
+            return Refusal::new(format!(
+                "Required op-version ({version}) should not be equal or lower than current cluster op-version ({current})."
+            ));
+        }
+        self.op_version = Some(version);
         Ok(())
     }
 

@@ -1,6 +1,6 @@
 //! Applies `volume create`, and validates new bricks.
 
-use gluster_api::{Brick, Refusal, Volume, VolumeState, default_options};
+use gluster_api::{Brick, Geometry, Refusal, Volume, VolumeState, default_options};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -12,17 +12,15 @@ pub struct NewVolume {
     pub name: String,
     /// The permanent `volume-id`.
     pub id: Uuid,
-    /// The replica count, including the arbiter. 1 means a plain distributed volume.
-    pub replicas: u32,
-    /// The last brick of each replica set is an arbiter.
-    pub has_arbiter: bool,
-    /// The bricks, ordered by replica set.
+    #[serde(flatten)]
+    pub geometry: Geometry,
+    /// The bricks, ordered by set.
     pub bricks: Vec<NewBrick>,
     /// The user name with which trusted clients log in to bricks.
     pub user: String,
     /// The password for `user`.
     pub password: String,
-    /// Allow bricks of one replica set on the same server.
+    /// Allow bricks of one set on the same server.
     pub force: bool,
 }
 
@@ -80,22 +78,24 @@ impl Pool {
         if self.volume(&new.name).is_ok() {
             return Refusal::new(format!("Volume {} already exists", new.name));
         }
-        let replicas = new.replicas.max(1) as usize;
-        if new.bricks.is_empty() || !new.bricks.len().is_multiple_of(replicas) {
-            return Refusal::new("number of bricks is not a multiple of replica count");
+        new.geometry.check()?;
+        if new.bricks.is_empty() || !new.bricks.len().is_multiple_of(new.geometry.set_size()) {
+            return Refusal::new(format!(
+                "number of bricks is not a multiple of {} count",
+                new.geometry.keyword()
+            ));
         }
         self.check_bricks(&new.bricks)?;
         if !new.force {
-            check_order(&new.bricks, replicas)?;
+            check_order(&new.bricks, new.geometry)?;
         }
         let numbered = (0..).zip(&new.bricks);
         self.volumes.push(Volume {
             name: new.name.clone(),
             id: new.id,
-            replicas: new.replicas.max(1),
-            has_arbiter: new.has_arbiter,
+            geometry: new.geometry,
             bricks: numbered.map(|(number, brick)| brick.numbered(&new.name, number)).collect(),
-            options: default_options(new.replicas > 1),
+            options: default_options(new.geometry.replicas() > 1),
             user: new.user.clone(),
             password: new.password.clone(),
             task: None,
@@ -118,17 +118,18 @@ impl NewBrick {
     }
 }
 
-/// Refuses a replica set with two bricks on one server, which would fail together.
-pub(super) fn check_order(bricks: &[NewBrick], replicas: usize) -> Result<(), Refusal> {
+/// Refuses a set with two bricks on one server, which would fail together.
+pub(super) fn check_order(bricks: &[NewBrick], geometry: Geometry) -> Result<(), Refusal> {
     let is_doubled = |set: &[NewBrick]| {
         set.iter().enumerate().any(|(index, brick)| set[..index].iter().any(|o| o.server == brick.server))
     };
-    if replicas > 1 && bricks.chunks(replicas).any(is_doubled) {
-        return Refusal::new(
-            "Multiple bricks of a replicate volume are present on the same server. This setup is not optimal. Bricks should be \
+    if bricks.chunks(geometry.set_size()).any(is_doubled) {
+        return Refusal::new(format!(
+            "Multiple bricks of a {} volume are present on the same server. This setup is not optimal. Bricks should be \
              on different nodes to have best fault tolerant configuration. Use 'force' at the end of the command if you want \
              to override this behavior. ",
-        );
+            geometry.translator()
+        ));
     }
     Ok(())
 }

@@ -1,10 +1,9 @@
 //! Applies `volume set`, `volume reset` and the other commands that change options.
 
 use gluster_api::{HealFeature, PROFILE_OPTIONS, Refusal, Volume, VolumeState, default_options};
-use gluster_conf::options::{self, GLOBAL_OPTIONS, MAX_OP_VERSION, SINCE_11, TABLE, VolumeOption};
+use gluster_conf::options::{self, MAX_OP_VERSION, OP_VERSION, TABLE, VolumeOption, is_global};
 
 use super::Pool;
-use crate::store::OP_VERSION;
 use crate::volgen;
 
 /// The option keys that `gluster volume set` refuses because they have a command of their own, each with that
@@ -65,12 +64,16 @@ impl Pool {
         feature: HealFeature,
         is_on: bool,
     ) -> Result<(), Refusal> {
-        if !self.volume(name)?.is_replicated() {
+        let volume: &Volume = self.volume(name)?;
+        if feature == HealFeature::Granular && volume.is_dispersed() {
+            return Refusal::new(format!("Volume {name} is not of type replicate"));
+        }
+        if !volume.is_redundant() {
             return Refusal::new(format!("Volume {name} is not of type replicate or disperse"));
         }
         self.change_volume(name, |volume| {
             let key = match feature {
-                HealFeature::Daemon => "cluster.self-heal-daemon",
+                HealFeature::Daemon => volume.self_heal_key(),
                 HealFeature::Granular => "cluster.granular-entry-heal",
             };
             replace(&mut volume.options, key, if is_on { "enable" } else { "disable" });
@@ -128,25 +131,13 @@ fn check(key: &str, value: &str) -> Result<(), Refusal> {
     TABLE.iter().filter(|option| option.key == key).try_for_each(|option| option.check(value))
 }
 
-fn is_global(key: &str) -> bool {
-    GLOBAL_OPTIONS.iter().any(|(own, _)| *own == key)
-}
-
 fn check_global(key: &str, value: &str) -> Result<(), Refusal> {
     if !is_global(key) {
         return Refusal::new("Not a valid option for all volumes");
     }
     match key {
         MAX_OP_VERSION => Refusal::new("Not a valid option to set"),
-        // All servers of one release run at its highest op-version.
-        "cluster.op-version" => match value.parse::<u32>() {
-            Ok(version) if version > OP_VERSION => Refusal::new(format!(
-                "Required op_version ({version}) is not supported. Max supported op version is {OP_VERSION}"
-            )),
-            _ => Refusal::new(format!(
-                "Required op-version ({value}) should not be equal or lower than current cluster op-version ({OP_VERSION})."
-            )),
-        },
+        OP_VERSION => Refusal::new(format!("{OP_VERSION} must be set by itself")),
         "cluster.brick-multiplex" if options::boolean(value).is_none() => Refusal::new(format!(
             "{value} is not a valid boolean value. {key} expects a valid boolean value."
         )),
@@ -172,8 +163,7 @@ fn check_for_volume(volume: &Volume, key: &str, value: &str) -> Result<(), Refus
     if is_global(key) {
         return Refusal::new("Not a valid option for single volume");
     }
-    SINCE_11.iter().filter(|option| option.key == key).try_for_each(|option| option.check(value))?;
-    let copies = volume.replicas;
+    let copies = volume.geometry.replicas();
     match key {
         "cluster.metadata-self-heal"
         | "cluster.data-self-heal"
@@ -191,11 +181,7 @@ fn check_for_volume(volume: &Volume, key: &str, value: &str) -> Result<(), Refus
             Ok(count) => {
                 return Refusal::new(format!("{count} in {key} {count} is out of range [1 - {copies}]"));
             }
-            Err(_) => {
-                return Refusal::new(format!(
-                    "{value} is not an integer. {key} expects a valid integer value."
-                ));
-            }
+            Err(_) => return not_an_integer(key, value),
         },
         "cluster.subvols-per-directory"
             if value.parse().is_ok_and(|sets: usize| sets > volume.subvolume_count()) =>
@@ -214,6 +200,36 @@ fn check_for_volume(volume: &Volume, key: &str, value: &str) -> Result<(), Refus
         _ => {}
     }
     Ok(())
+}
+
+fn not_an_integer(key: &str, value: &str) -> Result<(), Refusal> {
+    Refusal::new(format!("{value} is not an integer. {key} expects a valid integer value."))
+}
+
+/// Checks that an option of dispersal suits the volume. An earlier release accepted these options on any
+/// volume, so its log must replay without this check: it belongs before a change is proposed.
+///
+/// # Errors
+/// If the volume is not dispersed, or the value does not fit its counts.
+pub fn check_disperse_option(volume: &Volume, key: &str, value: &str) -> Result<(), Refusal> {
+    let count: Option<i32> = value.parse().ok();
+    match (key, volume.geometry.data_bricks(), count) {
+        ("disperse.quorum-count", _, None) => not_an_integer(key, value),
+        ("disperse.quorum-count" | "disperse.shd-max-threads", None, _) => {
+            Refusal::new(format!("Cannot set {key} for a non-disperse volume."))
+        }
+        ("cluster.disperse-self-heal-daemon", None, _) => {
+            Refusal::new(format!("Volume {} is not of disperse type", volume.name))
+        }
+        ("disperse.quorum-count", Some(least), Some(count)) => {
+            let most: usize = volume.geometry.set_size();
+            if usize::try_from(count).is_ok_and(|count| (least..=most).contains(&count)) {
+                return Ok(());
+            }
+            Refusal::new(format!("{count} for {key} is out of range [{least} - {most}]"))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Validates the options of every translator in the volume's graphs. As in upstream, an option of an absent

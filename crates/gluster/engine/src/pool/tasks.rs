@@ -2,7 +2,7 @@
 //! beforehand whether rebalance processes still run.
 
 use gluster_api::rebalance::{RebalanceMode, RemovalStep, Task};
-use gluster_api::{Brick, Refusal, Volume, VolumeState};
+use gluster_api::{Brick, Geometry, Refusal, Volume, VolumeState};
 use uuid::Uuid;
 
 /// Checks that the volume can be rebalanced, like `glusterd_rebalance_cmd_validate`.
@@ -77,7 +77,7 @@ pub(super) fn remove_bricks(
     volume.bricks.retain(|brick| !ids.contains(&brick.id));
     volume.task = None;
     if let Some(replicas) = reduced_replicas {
-        (volume.replicas, volume.has_arbiter) = (replicas, false);
+        volume.geometry = Geometry::replicated(replicas);
     }
     if !volume.is_replicated() {
         super::set::replace(&mut volume.options, "performance.client-io-threads", "on");
@@ -122,7 +122,7 @@ fn check_removal_start(volume: &Volume, reduced_replicas: Option<u32>) -> Result
 /// Validates the brick count (`gd_rmbr_validate_replica_count`). Returns the new replica count if it is
 /// reduced.
 fn check_counts(volume: &Volume, count: usize, wanted: Option<u32>) -> Result<Option<u32>, Refusal> {
-    let (name, have) = (&volume.name, volume.replicas);
+    let (name, have) = (&volume.name, volume.geometry.set_size() as u32);
     let is_whole_sets = count.is_multiple_of(have as usize);
     Refusal::new(match wanted {
         Some(wanted) if !volume.is_replicated() => {
@@ -144,7 +144,7 @@ fn check_counts(volume: &Volume, count: usize, wanted: Option<u32>) -> Result<Op
         _ if volume.is_replicated() && volume.subvolume_count() == 1 => {
             "Removing bricks from replicate configuration is not allowed without reducing replica count explicitly.".into()
         }
-        None if !is_whole_sets => format!("Remove brick incorrect brick count of {count} for replica {have}"),
+        None if !is_whole_sets => format!("Remove brick incorrect brick count of {count} for {} {have}", volume.geometry.keyword()),
         _ => return Ok(None),
     })
 }
@@ -156,15 +156,16 @@ fn check_sets(volume: &Volume, typed: &[String], reduced_replicas: Option<u32>) 
     if let Some(unknown) = typed.iter().find(|brick| !all.contains(brick)) {
         return Refusal::new(format!("Incorrect brick {unknown} for volume {}", volume.name));
     }
-    for set in all.chunks(volume.replicas as usize) {
+    let have: u32 = volume.geometry.set_size() as u32;
+    for set in all.chunks(have as usize) {
         let leaving = set.iter().filter(|brick| typed.contains(brick)).count() as u32;
-        let keeps_arbiter = volume.has_arbiter && !typed.contains(&set[set.len() - 1]);
+        let keeps_arbiter = volume.geometry.has_arbiter() && !typed.contains(&set[set.len() - 1]);
         return Refusal::new(match reduced_replicas {
-            None if !leaving.is_multiple_of(volume.replicas) => {
-                "Bricks not from same subvol for replica".into()
+            None if !leaving.is_multiple_of(have) => {
+                format!("Bricks not from same subvol for {}", volume.geometry.keyword())
             }
-            Some(reduced_replicas) if leaving != volume.replicas - reduced_replicas => {
-                format!("Remove exactly {} brick(s) from each subvolume.", volume.replicas - reduced_replicas)
+            Some(reduced_replicas) if leaving != have - reduced_replicas => {
+                format!("Remove exactly {} brick(s) from each subvolume.", have - reduced_replicas)
             }
             Some(1) if keeps_arbiter => {
                 "Removed bricks must contain arbiter when converting to plain distribute.".into()

@@ -14,8 +14,7 @@ pub struct BrickContext<'a> {
     pub shared_bricks: usize,
     /// The bind address configured for `glusterd`, if any.
     pub bind_address: Option<&'a str>,
-    /// The brick was adopted from GlusterFS 11, whose running process must keep `features/simple-quota` in
-    /// its graph.
+    /// The graph is that of GlusterFS 11, which always has `features/simple-quota`.
     pub has_simple_quota: bool,
 }
 
@@ -60,8 +59,6 @@ pub(super) fn graph<'a>(volume: &'a Volume, brick: &Brick, context: &BrickContex
         if volume.subvolume_count() == 1 {
             set(node, "no-distribute", "true");
         }
-        set(node, "pass-through", "true");
-        set(node, "use-backend", "false");
     }
     graph.add("features/worm", &[]);
     graph.add("features/read-only", &[("read-only", "off")]);
@@ -76,15 +73,13 @@ pub(super) fn graph<'a>(volume: &'a Volume, brick: &Brick, context: &BrickContex
         &[("volume-uuid", &id), ("timestamp-file", &stamp), ("quota-version", quota_version)],
     );
     graph.add("features/barrier", &[]);
-    let (indices, pending) = (format!("{path}/.glusterfs/indices"), format!("trusted.afr.{}-", volume.name));
-    graph.add(
-        "features/index",
-        &[
-            ("index-base", &indices),
-            ("xattrop-dirty-watchlist", "trusted.afr.dirty"),
-            ("xattrop-pending-watchlist", &pending),
-        ],
-    );
+    let index = graph.add("features/index", &[("index-base", &format!("{path}/.glusterfs/indices"))]);
+    if volume.is_dispersed() {
+        set(index, "xattrop64-watchlist", "trusted.ec.dirty");
+    } else {
+        set(index, "xattrop-dirty-watchlist", "trusted.afr.dirty");
+        set(index, "xattrop-pending-watchlist", format!("trusted.afr.{}-", volume.name));
+    }
     let quota = options::value(set_options, "features.quota").unwrap_or("off");
     graph.add("features/quota", &[("volume-uuid", &volume.name), ("server-quota", quota)]);
     if is_on("network.compression") {

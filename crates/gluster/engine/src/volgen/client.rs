@@ -1,19 +1,19 @@
 //! Generates the volfiles of clients, including the self-heal daemon and the rebalance process.
 
-use gluster_api::Volume;
-use gluster_conf::options;
+use gluster_api::{Geometry, Volume};
+use gluster_conf::options::{self, Release};
 
 use super::{Graph, Trust, set, set_tls};
 
 /// Generates the volfile for mounts of a volume.
-pub fn client(volume: &Volume, trust: Trust) -> String {
-    graph(volume, trust).text()
+pub fn client(volume: &Volume, trust: Trust, release: Release) -> String {
+    graph(volume, trust, release).text()
 }
 
-pub(super) fn graph(volume: &Volume, trust: Trust) -> Graph<'_> {
+pub(super) fn graph(volume: &Volume, trust: Trust, release: Release) -> Graph<'_> {
     let mut graph = Graph::new(volume);
     graph.add_protocol_clients(trust);
-    graph.add_replicate();
+    graph.add_sets();
     graph.add_distribute();
     let is_on = |key: &str| options::is_on(&volume.options, key);
     for (key, kind) in [("features.cloudsync", "features/cloudsync"), ("features.shard", "features/shard")] {
@@ -30,9 +30,10 @@ pub(super) fn graph(volume: &Volume, trust: Trust) -> Graph<'_> {
     graph.add_performance();
     graph.add_as("debug/io-stats", &volume.name, &[]);
     let mut effective_options = volume.options.clone();
-    let sends_groups = if is_on("server.manage-gids") { "false" } else { "true" };
-    effective_options.retain(|(key, _)| key != "client.send-gids");
-    effective_options.push(("client.send-gids".into(), sends_groups.into()));
+    if is_on("server.manage-gids") || release == Release::V10 {
+        effective_options.retain(|(key, _)| key != "client.send-gids");
+        effective_options.push(("client.send-gids".into(), (!is_on("server.manage-gids")).to_string()));
+    }
     if is_on("server.root-squash") {
         // A read before the open would run with the credentials of a squashed user.
         effective_options.retain(|(key, _)| key != "performance.read-after-open");
@@ -51,17 +52,19 @@ pub fn rebalance(volume: &Volume) -> String {
     });
     let mut graph = Graph::new(&volume);
     graph.add_protocol_clients(Trust::Trusted);
-    graph.add_replicate();
+    graph.add_sets();
     graph.add_distribute();
+    graph.add_as("debug/io-stats", &volume.name, &[]);
+    graph.apply_io_stats_options(&volume.options, "client");
     graph.apply_options(&volume.options, |_| None);
     graph.text()
 }
 
-/// Generates the self-heal daemon's volfile for a replicated volume.
+/// Generates the self-heal daemon's volfile for a replicated or dispersed volume.
 pub fn self_heal(volume: &Volume) -> String {
     let mut graph = Graph::new(volume);
     graph.add_protocol_clients(Trust::Trusted);
-    graph.add_replicate();
+    graph.add_sets();
     let mut effective_options = volume.options.clone();
     let forced = [
         ("cluster.background-self-heal-count", "0"),
@@ -71,16 +74,16 @@ pub fn self_heal(volume: &Volume) -> String {
     ];
     effective_options.retain(|(key, _)| !forced.iter().any(|(forced, _)| forced == key));
     effective_options.extend(forced.map(|(key, value)| (key.into(), value.into())));
-    if !effective_options.iter().any(|(key, _)| key == "cluster.self-heal-daemon") {
-        effective_options.push(("cluster.self-heal-daemon".into(), "enable".into()));
+    if !effective_options.iter().any(|(key, _)| key == volume.self_heal_key()) {
+        effective_options.push((volume.self_heal_key().into(), "enable".into()));
     }
     graph.apply_options(&effective_options, |name| match name {
         "!self-heal-daemon" => Some("self-heal-daemon"),
         "!heal-timeout" => Some("heal-timeout"),
         _ => None,
     });
-    let replicate_nodes = graph.nodes.iter_mut().filter(|node| node.kind == "cluster/replicate");
-    let names: Vec<String> = replicate_nodes
+    let names: Vec<String> = graph.nodes[volume.bricks.len()..]
+        .iter_mut()
         .map(|node| {
             set(node, "iam-self-heal-daemon", "yes");
             node.name.clone()
@@ -109,31 +112,39 @@ impl Graph<'_> {
                 set(node, "username", &volume.user);
                 set(node, "password", &volume.password);
             }
+            if options::is_on(&volume.options, "client.ssl") {
+                set(node, "transport.socket.ssl-enabled", "true");
+            }
             set_tls(node, volume);
         }
     }
 
-    /// Adds a `cluster/replicate` for each replica set.
-    fn add_replicate(&mut self) {
+    /// Adds a `cluster/replicate` or a `cluster/disperse` for each set.
+    fn add_sets(&mut self) {
         let volume = self.volume;
-        if !volume.is_replicated() {
+        if !volume.is_redundant() {
             return;
         }
-        let (bricks, each) = (volume.bricks.len(), volume.replicas as usize);
-        self.group("cluster/replicate", 0..bricks, each, |number| {
-            format!("{}-replicate-{number}", volume.name)
-        });
+        let (bricks, kind) = (volume.bricks.len(), format!("cluster/{}", volume.geometry.translator()));
+        self.group(&kind, 0..bricks, volume.geometry.set_size(), |number| volume.set_name(number));
         for node in &mut self.nodes[bricks..] {
-            let pending = node.subvolumes.join(",");
-            set(node, "afr-pending-xattr", pending);
-            set(node, "volume-id", volume.id.to_string());
-            if volume.has_arbiter {
-                set(node, "arbiter-count", "1");
+            match volume.geometry {
+                Geometry::Dispersed { redundancy_count, .. } => {
+                    set(node, "redundancy", redundancy_count.to_string())
+                }
+                Geometry::Replicated { has_arbiter, .. } => {
+                    let pending = node.subvolumes.join(",");
+                    set(node, "afr-pending-xattr", pending);
+                    set(node, "volume-id", volume.id.to_string());
+                    if has_arbiter {
+                        set(node, "arbiter-count", "1");
+                    }
+                }
             }
         }
     }
 
-    /// Adds `cluster/distribute` above all replica sets.
+    /// Adds `cluster/distribute` above all sets.
     fn add_distribute(&mut self) {
         let volume = self.volume;
         let is_on = |key: &str| options::is_on(&volume.options, key);
@@ -155,7 +166,7 @@ impl Graph<'_> {
         };
         let until = self.nodes.len();
         self.group(kind, from..until, until - from, |_| format!("{}-dht", volume.name));
-        let sets = volume.bricks.chunks(volume.replicas as usize).zip(&self.nodes[from..until]);
+        let sets = volume.sets().zip(&self.nodes[from..until]);
         let leaving: Vec<_> = sets
             .filter(|(set, _)| volume.is_decommissioned(&set[0]))
             .map(|(_, node)| node.name.clone())

@@ -4,6 +4,7 @@
 use crate::capture;
 
 use gluster_api::Volume;
+use gluster_conf::options::Release::V10;
 use gluster_engine::pool::{Change, NewBrick, NewVolume, Peer, Pool};
 use gluster_engine::store::{self, LocalBrickInfo};
 use gluster_engine::volgen::{self, BrickContext, Trust};
@@ -37,8 +38,7 @@ fn new(name: &str, replicas: u32, bricks: Vec<NewBrick>) -> Change {
     Change::Create(Box::new(NewVolume {
         name: name.into(),
         id: id("d17bae8d-561f-42aa-97f2-219796e5cbde"),
-        replicas,
-        has_arbiter: false,
+        geometry: gluster_api::Geometry::replicated(replicas),
         bricks,
         user: "4ad60478-10ad-4482-9670-1c7d2637126f".into(),
         password: "f885b44e-75f7-44d9-82e2-4413dbb4d2a1".into(),
@@ -69,8 +69,8 @@ fn refused(pool: &mut Pool, change: &Change, reason: &str) {
 #[test]
 fn volfiles_of_clients() {
     let (_, volume) = web_data();
-    assert_eq!(volgen::client(&volume, Trust::Untrusted), captured!("webData.tcp-fuse.vol"));
-    assert_eq!(volgen::client(&volume, Trust::Trusted), captured!("trusted-webData.tcp-fuse.vol"));
+    assert_eq!(volgen::client(&volume, Trust::Untrusted, V10), captured!("webData.tcp-fuse.vol"));
+    assert_eq!(volgen::client(&volume, Trust::Trusted, V10), captured!("trusted-webData.tcp-fuse.vol"));
     assert_eq!(volgen::self_heal(&volume), captured!("webData-shd.vol"));
 }
 
@@ -92,7 +92,7 @@ fn volfile_of_a_brick() {
 #[test]
 fn store_files_round_trip() {
     let (_, volume) = web_data();
-    let info = store::volume(&volume);
+    let info = store::volume(&volume, V10);
     assert_eq!(info.to_string(), captured!("info"));
     assert_eq!(
         gluster_api::rebalance::NodeState::default().store().to_string(),
@@ -230,13 +230,75 @@ fn set_and_reset_change_the_volfile() {
     let (mut pool, volume) = web_data();
     pool.apply(&set("eager-lock", "off")).expect_err("the short key is ambiguous");
     pool.apply(&set("network.ping-timeout", "10")).expect("set");
-    let text = volgen::client(&pool.volumes[0], Trust::Untrusted);
+    let text = volgen::client(&pool.volumes[0], Trust::Untrusted, V10);
     assert!(text.contains("option ping-timeout 10\n") && !text.contains("option ping-timeout 42\n"));
     pool.apply(&Change::Reset { volume: "webData".into(), key: Some("ping-timeout".into()) }).expect("reset");
     assert_eq!(pool.volumes[0].options, volume.options);
     pool.apply(&set("performance.quick-read", "off")).expect("set");
-    assert!(!volgen::client(&pool.volumes[0], Trust::Untrusted).contains("quick-read"));
+    assert!(!volgen::client(&pool.volumes[0], Trust::Untrusted, V10).contains("quick-read"));
     pool.apply(&Change::Reset { volume: "webData".into(), key: None }).expect("reset");
     let keys: Vec<&str> = pool.volumes[0].options.iter().map(|(key, _)| key.as_str()).collect();
     assert_eq!(keys, ["storage.fips-mode-rchecksum", "transport.address-family", "nfs.disable"]);
+}
+
+fn dispersed(name: &str, disperse_count: u32, redundancy_count: u32, path: &str) -> Change {
+    let Change::Create(volume) = new(name, 1, bricks(0..disperse_count as usize, path)) else {
+        unreachable!()
+    };
+    let geometry = gluster_api::Geometry::Dispersed { disperse_count, redundancy_count };
+    Change::Create(Box::new(NewVolume { geometry, ..*volume }))
+}
+
+#[test]
+fn a_dispersed_volume_is_stored_and_read_again() {
+    let mut pool = pool();
+    let too_many = "redundancy must be greater than or equal to 1 and less than 2 for a disperse 4 volume";
+    refused(&mut pool, &dispersed("e", 4, 2, "/e"), too_many);
+    pool.apply(&dispersed("e", 3, 1, "/e")).expect("created");
+    let volume = &pool.volumes[0];
+    let files: Vec<StoreFile> =
+        volume.bricks.iter().map(|brick| store::brick(volume, brick, &LocalBrickInfo::default())).collect();
+    let info = store::volume(volume, V10).to_string();
+    let read = |text: &str| store::read_volume("e", &StoreFile::parse(text).expect("pairs"), &files);
+    assert_eq!(read(&info).as_ref(), Ok(volume));
+    for (old, new) in
+        [("redundancy_count=1", "redundancy_count=2"), ("type=4", "type=0"), ("\ncount=3", "\ncount=2")]
+    {
+        read(&info.replacen(old, new, 1)).expect_err(new);
+    }
+}
+
+#[test]
+fn only_a_replicated_volume_has_the_json_of_the_first_release() {
+    #[derive(Debug, PartialEq, serde::Deserialize)]
+    struct FirstRelease {
+        replicas: u32,
+        has_arbiter: bool,
+    }
+    let (mut pool, _) = web_data();
+    assert!(!pool.excludes_first_release());
+    pool.apply(&dispersed("e", 3, 1, "/e")).expect("created");
+    assert!(pool.excludes_first_release());
+    let json = serde_json::to_value(&pool).expect("JSON");
+    let read = |index: usize| serde_json::from_value::<FirstRelease>(json["volumes"][index].clone()).ok();
+    assert_eq!([read(0), read(1)], [Some(FirstRelease { replicas: 2, has_arbiter: false }), None]);
+    assert_eq!(serde_json::from_value::<Pool>(json).expect("a pool"), pool);
+}
+
+#[test]
+fn the_op_version_only_rises_and_selects_the_files_of_11() {
+    let (mut pool, volume) = web_data();
+    for version in [0, 90_000, 100_000, 110_001] {
+        pool.apply(&Change::RaiseOpVersion(version)).expect_err("out of range");
+    }
+    pool.apply(&Change::RaiseOpVersion(110_000)).expect("raised");
+    assert!(pool.excludes_first_release());
+    assert_eq!(
+        store::volume(&volume, pool.release()).to_string(),
+        captured!("info").replace("nfs.disable=on\n", "")
+    );
+    assert_eq!(
+        volgen::client(&volume, Trust::Untrusted, pool.release()),
+        captured!("webData.tcp-fuse.vol").replace("    option send-gids true\n", "")
+    );
 }

@@ -4,6 +4,7 @@
 use gluster_api::Volume;
 use gluster_conf::findings::{self, Component, Finding};
 use gluster_conf::options;
+use gluster_conf::options::Release::V10;
 use gluster_conf::store::{COMPANIONS, FileKind};
 use gluster_engine::pool::{Change, Peer, Pool};
 use gluster_engine::store;
@@ -89,9 +90,11 @@ fn rows_of_one_key_agree() {
 fn a_plain_volume_and_its_volfiles_use_nothing_unsupported() {
     let volume = with("performance.parallel-readdir=on");
     assert_eq!((volume.findings(), volume.unknown_keys(), &volume.preserved[..]), (vec![], vec![], &[][..]));
-    for text in
-        [brick_volfile(&volume, true), volgen::client(&volume, Trust::Trusted), volgen::self_heal(&volume)]
-    {
+    for text in [
+        brick_volfile(&volume, true),
+        volgen::client(&volume, Trust::Trusted, V10),
+        volgen::self_heal(&volume),
+    ] {
         for node in volfile::parse(&text).expect("a volfile") {
             assert_eq!(options::unsupported_in(&node), []);
         }
@@ -106,7 +109,7 @@ fn what_holds_a_brick_also_shows_in_its_volfile() {
         let value = if option.neutral_value() == Some("true") { "false" } else { "on" };
         let volume = with(&format!("{}={value}", option.key));
         assert!(volume.is_held(Component::Clients), "{}", option.key);
-        let text = brick_volfile(&volume, true) + "\n" + &volgen::client(&volume, Trust::Untrusted);
+        let text = brick_volfile(&volume, true) + "\n" + &volgen::client(&volume, Trust::Untrusted, V10);
         let nodes = volfile::parse(&text).expect("volfiles");
         assert!(
             nodes.iter().flat_map(options::unsupported_in).any(|found| found.risk == Risk::Unsafe),
@@ -155,7 +158,7 @@ fn a_hold_reaches_only_what_would_ignore_the_setting() {
     assert_eq!(held(with("features.shard=on\nserver.ssl=on\nclient.ssl=on")), [false; 2]);
     assert_eq!(held(with("thin_arbiter_count=1")), [true, false]);
     assert_eq!(held(with("secondary1=id:ssh://far::copy")), [true; 2]);
-    assert_eq!(held(volume("disperse_count=0", "disperse_count=4")), [true; 2]);
+    assert_eq!(held(volume("type=2", "type=1")), [true; 2]);
 }
 
 #[test]
@@ -183,7 +186,7 @@ fn fields_that_lockstep_does_not_derive_survive() {
         ),
         ("brick-0=", "future.option=a=b\nbrick-0="),
     ] {
-        assert_eq!(store::volume(&volume(old, new)).to_string(), INFO.replacen(old, new, 1));
+        assert_eq!(store::volume(&volume(old, new), V10).to_string(), INFO.replacen(old, new, 1));
     }
     assert!(
         brick_volfile(&volume("quota-version=0", "quota-version=3"), false)
@@ -194,10 +197,11 @@ fn fields_that_lockstep_does_not_derive_survive() {
 #[test]
 fn options_for_glusterfs_reach_its_volfiles() {
     let volume = with("auth.ssl-allow=web\nssl.cipher-list=HIGH\ncluster.rmdir-optimize=off");
-    assert!(volgen::client(&volume, Trust::Untrusted).contains("option rmdir-optimize off\n"));
+    assert!(volgen::client(&volume, Trust::Untrusted, V10).contains("option rmdir-optimize off\n"));
     assert!(brick_volfile(&volume, false).contains("option auth.login./exports/glusterlv00.ssl-allow web\n"));
     assert!(
-        volgen::client(&volume, Trust::Untrusted).contains("option transport.socket.ssl-cipher-list HIGH\n")
+        volgen::client(&volume, Trust::Untrusted, V10)
+            .contains("option transport.socket.ssl-cipher-list HIGH\n")
     );
 }
 

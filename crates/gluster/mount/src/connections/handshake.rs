@@ -46,7 +46,7 @@ impl BrickConnections {
                 ("fops-version", Value::Int(i64::from(FOP.0))),
                 ("clnt-lk-version", Value::Int(1)),
                 ("client-version", Value::text("10.3")),
-                ("opversion", Value::Int(100_000)),
+                ("opversion", Value::Int(gluster_conf::options::OP_VERSION_11.into())),
             ]
             .map(|(key, value)| (key.as_bytes().to_vec(), value)),
         );

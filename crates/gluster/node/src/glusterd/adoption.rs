@@ -31,8 +31,7 @@ pub fn volumes_digest(pool: &Pool) -> [u8; 32] {
     volumes.sort_by_key(|volume| &volume.name);
     let mut digest = Sha256::new();
     for volume in volumes {
-        // An earlier release has no preserved fields, and must compute the same digest.
-        let text = store::volume(&Volume { preserved: Vec::new(), ..volume.clone() }).to_string();
+        let text = store::comparable_volume(volume).to_string();
         // The order of options differs between servers.
         let mut lines: Vec<&str> = text.lines().collect();
         lines.sort_unstable();
@@ -92,7 +91,7 @@ impl Glusterd {
         for peer in others {
             let outcome = match self.invite(peer, false) {
                 Ok(InvitationReply::Member { .. }) => Ok(()),
-                Ok(InvitationReply::Joined { .. }) => self.consensus().propose(Change::AddPeer(peer.clone())),
+                Ok(InvitationReply::Joined { .. }) => self.admit(peer.clone()),
                 Ok(InvitationReply::Refused(refusal)) => Err(refusal),
                 Ok(_) => Refusal::new("it belongs to another pool"),
                 Err(error) => Refusal::new(error.to_string()),
@@ -162,7 +161,7 @@ impl Glusterd {
     }
 
     /// `gluster adopt` or `hand-back` for one brick: restarts it with the given implementation on the same
-    /// port. Clients of a replicated volume notice nothing, and self-heal repairs what the brick misses.
+    /// port. Clients of a redundant volume notice nothing, and self-heal repairs what the brick misses.
     ///
     /// # Errors
     /// If the restart would interrupt service without `force`, or fails.
@@ -184,21 +183,26 @@ impl Glusterd {
             return Refusal::new(format!("Volume {name} is not started"));
         }
         if !force {
-            if !volume.is_replicated() {
+            if !volume.is_redundant() {
                 return Refusal::new(format!(
                     "{brick} has the only copy of its files: clients get errors while it restarts. Use 'force' to accept that"
                 ));
             }
-            let first = index - index % volume.replicas as usize;
+            if volume.disperse_quorum() == Some(volume.geometry.set_size()) {
+                return Refusal::new(format!(
+                    "disperse.quorum-count lets no client write while {brick} restarts. Use 'force' to accept that"
+                ));
+            }
             let processes = self.processes_of(volume, false);
             let runs = |brick: &Brick| {
                 let role = ProcessRole::Brick(brick.into());
                 processes.iter().any(|process| process.role == role && process.pid.is_some())
             };
-            let set = &volume.bricks[first..first + volume.replicas as usize];
+            let set: &[Brick] = volume.sets().nth(index / volume.geometry.set_size()).unwrap_or_default();
             if let Some(down) = set.iter().find(|brick| !runs(brick)) {
                 return Refusal::new(format!(
-                    "{down} is in the same replica set and is not running: start it first, or use 'force'"
+                    "{down} is in the same {} set and is not running: start it first, or use 'force'",
+                    volume.geometry.keyword()
                 ));
             }
         }

@@ -20,7 +20,7 @@ use gluster_rpc::client::{self, protocol_error};
 /// once an operation has started, not when it completes.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Sends a heal operation for the given replica sets (numbered from 0) to the self-heal daemon at `socket`.
+/// Sends a heal operation for the given sets (numbered from 0) to the self-heal daemon at `socket`.
 /// Returns a serialized dictionary.
 ///
 /// # Errors
@@ -28,7 +28,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 pub fn heal(socket: &Path, volume: &Volume, sets: &[u32], op: HealOp) -> io::Result<Vec<u8>> {
     let mut input = Dict::default();
     for (index, set) in sets.iter().enumerate() {
-        let translator = format!("{}-replicate-{set}", volume.name);
+        let translator = volume.set_name(*set as usize);
         input.push(format!("xl-{index}").into_bytes(), Value::text(&translator));
         input.push(translator.into_bytes(), Value::Int(i64::from(*set)));
     }

@@ -75,6 +75,7 @@ impl Glusterd {
             }
             Request::Crawls { volume } => return self.crawls(&pool, &volume).map(Response::Crawls),
             Request::Options => return Ok(Response::Options(pool.options.clone())),
+            Request::OpVersion => return Ok(Response::OpVersion(pool.op_version())),
             Request::Status { volume, in_depth } => {
                 return self.status(&pool, &volume, in_depth).map(Response::Status);
             }
@@ -85,8 +86,8 @@ impl Glusterd {
                 let path = self.write_state(&pool, directory.as_deref().map(Path::new), file.as_deref())?;
                 return Ok(Response::Done { remark: Some(path.display().to_string()) });
             }
-            Request::Create { volume, replicas, has_arbiter, bricks, force } => {
-                self.create(&pool, volume, replicas, has_arbiter, &bricks, force)?;
+            Request::Create { volume, geometry, bricks, force } => {
+                self.create(&pool, volume, geometry, &bricks, force)?;
             }
             Request::Start { volume, force } => self.start(&pool, volume, force)?,
             Request::Stop { volume, force } => self.stop(&pool, volume, force)?,
@@ -112,7 +113,7 @@ impl Glusterd {
                 let name = volume.clone();
                 let change =
                     Change::AddBricks { volume, replicas, has_arbiter, bricks: bricks.clone(), force };
-                if replicas.is_some_and(|replicas| replicas > before.replicas) {
+                if replicas.is_some_and(|replicas| replicas > before.geometry.replicas()) {
                     Pool::clone(&pool).apply(&change)?;
                     self.check_unused(before, &bricks, loss)?;
                     self.check_sources(before, loss)?;
@@ -146,7 +147,7 @@ impl Glusterd {
     /// Commits a change through Raft. The change is first tried on a copy of `pool`, so that an invalid
     /// change is rejected even without quorum.
     pub(super) fn propose(&self, pool: &Pool, change: Change) -> Result<(), Refusal> {
-        pool.clone().apply(&change)?;
+        self.check_readable_by_all(pool, &change)?;
         self.commit(change)
     }
 

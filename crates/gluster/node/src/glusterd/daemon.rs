@@ -105,7 +105,7 @@ fn load_pool(settings: &Settings, id: Uuid, force_new_pool: bool) -> anyhow::Res
                     );
                     RaftStorage::non_voter(&path, id, pool)
                 }
-                None => RaftStorage::alone(&path, id),
+                None => RaftStorage::alone(&path, id, takeover::op_version(settings)?),
             };
             (storage, secret)
         }

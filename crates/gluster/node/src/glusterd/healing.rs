@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use gluster_api::{BrickSpec, ProcessRole, ProcessStatus, Refusal, Volume, VolumeState};
+use gluster_api::{BrickSpec, ProcessRole, ProcessStatus, Refusal, Volume};
 use gluster_engine::pool::Pool;
 use gluster_format::crawl::{CrawlEvent, HealOp};
 use gluster_format::dict::Dict;
@@ -17,28 +17,18 @@ const NO_DAEMON: &str = "Self-heal daemon is not running. Check self-heal daemon
 /// Finds a volume and checks that self-heal daemons should be running for it.
 fn with_daemons<'a>(pool: &'a Pool, name: &str) -> Result<&'a Volume, Refusal> {
     let volume = pool.volume(name)?;
-    if !volume.is_replicated() {
-        return Refusal::new(format!("Volume {name} is not of type replicate or disperse"));
-    }
-    if volume.state != VolumeState::Started {
-        return Refusal::new(format!("Volume {name} is not started."));
-    }
-    if !volume.wants_self_heal() {
-        let text = format!("Self-heal-daemon is disabled. Heal will not be triggered on volume {name}");
-        return Refusal::new(text);
-    }
-    Ok(volume)
+    volume.require_self_heal().map(|()| volume)
 }
 
 impl Glusterd {
-    /// Triggers an index crawl or a full crawl on the self-heal daemons of every replica set.
+    /// Triggers an index crawl or a full crawl on the self-heal daemons of every set.
     pub(super) fn heal(&self, pool: &Pool, name: &str, is_full: bool) -> Result<(), Refusal> {
         let volume = with_daemons(pool, name)?;
         let begins = |server: Uuid, sets: Vec<u32>| {
             let request = PeerRequest::Heal { volume: name.to_owned(), sets, is_full };
             matches!(self.request(server, request), Ok(PeerReply::Done))
         };
-        let sets = (0..).zip(volume.bricks.chunks(volume.replicas as usize));
+        let sets = (0..).zip(volume.sets());
         let has_begun = if is_full {
             // A full crawl finds only what the daemon's own brick has, so every daemon of the set must run
             // one.
@@ -78,7 +68,8 @@ impl Glusterd {
         pool: &Pool,
         name: &str,
     ) -> Result<Vec<(BrickSpec, Vec<CrawlEvent>)>, Refusal> {
-        let volume = with_daemons(pool, name)?;
+        let volume: &Volume = pool.volume(name)?;
+        volume.require_heal_statistics()?;
         let servers: BTreeSet<Uuid> = volume.bricks.iter().map(|brick| brick.server).collect();
         let mut bricks: Vec<_> =
             volume.bricks.iter().map(|brick| (BrickSpec::from(brick), Vec::new())).collect();
@@ -102,7 +93,7 @@ impl Glusterd {
     pub(super) fn local_crawls(&self, name: &str) -> Result<Vec<Vec<CrawlEvent>>, Refusal> {
         let pool = self.pool();
         let volume = with_daemons(&pool, name)?;
-        let replicas = volume.replicas as usize;
+        let replicas = volume.geometry.set_size();
         let sets: Vec<u32> = (0..).take(volume.bricks.len() / replicas).collect();
         let output = self.call_self_heal_daemon(volume, &sets, HealOp::Statistics)?;
         let output = Dict::deserialize(&output).unwrap_or_default();

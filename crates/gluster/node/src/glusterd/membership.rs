@@ -77,7 +77,7 @@ impl Glusterd {
         if self.pool().peer(self.id).is_some_and(|peer| peer.names.is_empty()) {
             self.consensus().propose(Change::NamePeer { peer: self.id, name: caller })?;
         }
-        self.consensus().propose(Change::AddPeer(Peer { id, names: vec![host.to_owned()] }))
+        self.admit(Peer { id, names: vec![host.to_owned()] })
     }
 
     /// Handles an invitation to join a pool. This server accepts if it has no pool, if it is being taken over
@@ -138,7 +138,8 @@ impl Glusterd {
     /// Resets this server to an empty pool of its own after it was detached.
     pub(super) fn leave(&self) {
         tracing::info!("this server was removed from the pool");
-        self.change_pool(Secret::new(), RaftStorage::alone(&raft_log_path(&self.settings), self.id));
+        let storage = RaftStorage::alone(&raft_log_path(&self.settings), self.id, self.pool().op_version);
+        self.change_pool(Secret::new(), storage);
     }
 
     /// `peer detach`: removes a server from the pool and tells it so.

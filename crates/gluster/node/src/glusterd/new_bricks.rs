@@ -14,7 +14,7 @@ use gluster_engine::pool::Change;
 use gluster_engine::volgen;
 use rustix::fs::XattrFlags;
 
-use super::replicas::{self, Replica, blames, changelog_key, is_blank};
+use super::replicas::{Replica, blames, changelog_key, is_blank};
 use super::server::Glusterd;
 pub use starter::BrickStarter;
 
@@ -43,7 +43,7 @@ fn new_replicas<'a>(
         before.bricks.iter().any(|old| (old.server, &old.path) == (brick.server, &brick.path))
             && !is_reset(brick)
     };
-    for set in volume.bricks.chunks(volume.replicas.max(1) as usize) {
+    for set in volume.sets() {
         if set.iter().any(is_old) {
             found.extend(set.iter().filter(|brick| !is_old(brick)));
         }
@@ -74,7 +74,7 @@ impl Glusterd {
 
     /// Reads the heal state of the other bricks in a brick's replica set.
     fn siblings<'a>(&self, volume: &'a Volume, brick: &Brick) -> Vec<Replica<'a>> {
-        let sets = replicas::sets(volume).filter(|set| set.contains(brick));
+        let sets = volume.sets().filter(|set| set.contains(brick));
         sets.flat_map(|set| self.inspect(volume, set)).filter(|other| other.brick != brick).collect()
     }
 
@@ -84,7 +84,7 @@ impl Glusterd {
     /// If the brick is empty and the other replicas have not recorded that. It must not be served then.
     pub(super) fn mark_if_empty(&self, volume: &Volume, brick: &Brick) -> anyhow::Result<()> {
         let root = Path::new(&brick.path);
-        if !volume.is_replicated() || !root.is_dir() || !is_blank(root) || blames(root, &brick.id) == Ok(true)
+        if !volume.is_redundant() || !root.is_dir() || !is_blank(root) || blames(root, &brick.id) == Ok(true)
         {
             return Ok(());
         }
@@ -106,7 +106,10 @@ impl Glusterd {
     /// Runs `glfsheal` to make the brick's replicas blame it. If `is_unfilled` is set, the brick also blames
     /// itself, so that it cannot be a heal source even while those replicas are down.
     fn mark_for_heal(&self, volume: &Volume, brick: &Brick, is_unfilled: bool) -> anyhow::Result<()> {
-        rustix::fs::setxattr(&brick.path, "trusted.afr.dirty", &DIRTY, XattrFlags::empty())?;
+        // A disperse set needs no changelogs on the empty brick: the versions on the others outvote it.
+        if volume.is_replicated() {
+            rustix::fs::setxattr(&brick.path, "trusted.afr.dirty", &DIRTY, XattrFlags::empty())?;
+        }
         let mut command = self.processes.subcommand("glfsheal");
         command.args([&volume.name, "empty-brick", &brick.to_string(), "volfile-path", "/dev/stdin"]);
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
@@ -120,7 +123,7 @@ impl Glusterd {
             stdout.trim_end()
         );
         sent?;
-        if is_unfilled {
+        if is_unfilled && volume.is_replicated() {
             rustix::fs::setxattr(&brick.path, changelog_key(&brick.id), &UNFILLED, XattrFlags::empty())?;
         }
         // The brick process will initialize the directory, and that must not survive a power failure without
@@ -146,8 +149,7 @@ mod tests {
         Volume {
             name: "v".into(),
             id: Uuid::nil(),
-            replicas,
-            has_arbiter: false,
+            geometry: gluster_api::Geometry::replicated(replicas),
             bricks: paths.iter().map(brick).collect(),
             options: Vec::new(),
             user: String::new(),

@@ -3,14 +3,13 @@
 
 use gluster_api::{Refusal, Response};
 use gluster_conf::findings::{self, Component, Finding};
-use gluster_conf::options::{self, SINCE_11};
-use gluster_engine::pool::{Change, Pool};
+use gluster_conf::options::{self, OP_VERSION, OP_VERSION_10};
+use gluster_engine::pool::{Change, Pool, check_disperse_option};
 use gluster_engine::store;
 use support::Support;
 
 use super::commands::SETTLE_TIMEOUT;
 use super::consensus::RaftStorage;
-use super::peers::{PeerReply, PeerRequest};
 use super::server::Glusterd;
 use super::{holding, raft_log_path, store_files};
 
@@ -24,6 +23,12 @@ fn is_unsupported(typed: &str) -> bool {
         options::all().any(|option| option.key == key && matches!(option.support, Support::Unsupported(..)))
     };
     options::key(typed).is_ok_and(is_it)
+}
+
+/// The op-version that introduced the option `typed`, or `None` if the key is unknown.
+fn op_version_of(typed: &str) -> Option<u32> {
+    let key: &str = options::key(typed).ok()?;
+    Some(options::all().find(|option| option.key == key).map_or(1, options::VolumeOption::op_version))
 }
 
 /// The unsupported settings of the named volume, or the pool-wide ones if the name is `all`.
@@ -40,7 +45,18 @@ impl Glusterd {
         typed: Vec<(String, String)>,
     ) -> Result<Response, Refusal> {
         let volume = if name == "all" { None } else { Some(pool.volume(&name)?) };
+        for (key, value) in &typed {
+            let key: &str = options::key_in(key, pool.release())?;
+            volume.map_or(Ok(()), |volume| check_disperse_option(volume, key, value))?;
+        }
         findings::check_set(&typed)?;
+        if let (None, [(key, value)]) = (volume, &typed[..])
+            && options::key(key) == Ok(OP_VERSION)
+        {
+            let invalid = || Refusal(format!("invalid number format \"{value}\" in option \"{OP_VERSION}\""));
+            let change = Change::RaiseOpVersion(value.parse().map_err(|_| invalid())?);
+            return self.propose(pool, change).map(|()| Response::Done { remark: None });
+        }
         if let (Some(volume), [(key, value)]) = (volume, &typed[..])
             && let Ok(key) = options::key(key)
             && SWITCHED_ELSEWHERE.contains(&key)
@@ -85,27 +101,19 @@ impl Glusterd {
             if findings_of(&changed, name).len() < findings_of(pool, name).len() {
                 return self.repair_before_adoption(changed, name);
             }
-        } else if let Some(key) = keys
-            .iter()
-            .find(|key| options::key(key).map_or(true, |key| SINCE_11.iter().any(|new| new.key == key)))
+        } else if let Some(key) =
+            keys.iter().find(|key| op_version_of(key).is_none_or(|of| of > OP_VERSION_10))
         {
-            self.check_all_know_key(pool, key)?;
+            self.require_current_release(pool, &format!("{key} can be changed"))?;
+        }
+        // As in GlusterFS, setting an option raises the op-version to the one that introduced it.
+        let needed: Option<u32> = keys.iter().filter_map(|key| op_version_of(key)).max();
+        if let (Change::Set { .. }, Some(needed)) =
+            (&change, needed.filter(|needed| *needed > pool.op_version()))
+        {
+            self.propose(pool, Change::RaiseOpVersion(needed))?;
         }
         self.propose(pool, change).map(|()| Response::Done { remark: None })
-    }
-
-    /// Refuses unless every server is up and runs a release that knows all option keys. A server with an
-    /// earlier release would reject the change when applying it, and its configuration would diverge.
-    fn check_all_know_key(&self, pool: &Pool, key: &str) -> Result<(), Refusal> {
-        let replies = self.request_all(pool.peers.iter().map(|peer| peer.id), |_| PeerRequest::KnowsAllKeys);
-        let silent = replies.iter().find(|(_, reply)| !matches!(reply, Ok(PeerReply::Done)));
-        match silent.and_then(|(id, _)| pool.peer(*id)) {
-            None => Ok(()),
-            Some(peer) => Refusal::new(format!(
-                "{key} can be changed only while all servers are up and run this release; {} does not",
-                peer.name()
-            )),
-        }
     }
 
     /// Removes an unsupported setting from this server's store files before the pool is taken over from
@@ -119,7 +127,7 @@ impl Glusterd {
                     findings::lines(&volume.findings())
                 ));
             }
-            Ok(volume) => self.write_files(volume),
+            Ok(volume) => self.write_files(volume, changed.release()),
             Err(_) => {
                 store_files::replace(&self.settings.directory.join("options"), &store::options(&changed))
             }

@@ -126,6 +126,10 @@ impl Glusterd {
             PeerRequest::InspectBrick { volume, volume_id, brick, set } => {
                 self.inspect_local(&volume, volume_id, &brick, &set)
             }
+            PeerRequest::DirtyInodes { volume, path, after } => {
+                self.local_dirty_inodes(&volume, &path, after)
+            }
+            PeerRequest::Fragments { volume, path, gfids } => self.local_fragments(&volume, &path, &gfids),
             PeerRequest::FenceBrick { volume, path } => done(self.set_fence(&volume, &path, true)),
             PeerRequest::ResumeBrick { volume, path } => done(self.set_fence(&volume, &path, false)),
             PeerRequest::Log => self.consensus().copy_log().map_or_else(

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::consensus::LogCopy;
-use super::replicas::Inspection;
+use super::replicas::{Fragment, Inspection};
 use super::signals::BrickSignal;
 
 pub use auth::{Secret, SessionMac, random};
@@ -137,8 +137,8 @@ pub enum InvitationReply {
 pub enum PeerRequest {
     /// Checks that the server is reachable.
     Ping,
-    /// Asks whether the receiving server's Lockstep release can set all volume options of GlusterFS 11 and
-    /// reset unknown option keys. An earlier release does not reply.
+    /// Asks whether the receiving server's Lockstep release knows GlusterFS 11 and dispersed volumes, and
+    /// can reset unknown option keys. An earlier release does not reply.
     KnowsAllKeys,
     /// Lists the bricks that should be running and are not.
     DownBricks,
@@ -202,6 +202,10 @@ pub enum PeerRequest {
         /// The `brick-id`s of all bricks in the replica set of the brick whose heal state is requested.
         set: Vec<String>,
     },
+    /// Lists the lowest gfids above `after` in a brick's heal index.
+    DirtyInodes { volume: String, path: String, after: Uuid },
+    /// Reads the versions of inodes from the disk of a brick of a dispersed volume.
+    Fragments { volume: String, path: String, gfids: Vec<Uuid> },
     /// Requests a copy of the Raft log, for a server that has lost its own.
     Log,
     /// Restarts a brick with Lockstep's or with upstream GlusterFS's brick daemon, as `implementation` says.
@@ -231,6 +235,10 @@ pub enum PeerReply {
     Bricks(Vec<String>),
     /// The reply to `InspectBrick`: the heal state that was read from the brick's disk.
     Inspection(Inspection),
+    /// The reply to `DirtyInodes`.
+    Inodes(std::collections::BTreeSet<Uuid>),
+    /// The reply to `Fragments`, with the paths of the first few inodes.
+    Fragments { fragments: Vec<Fragment>, paths: Vec<String> },
     /// A copy of the pool's Raft log, for a server that has lost its own.
     Log(LogCopy),
     /// The status of the processes that the replying server runs for the requested volume.

@@ -151,7 +151,7 @@ impl Glusterd {
                     .map(|()| ended);
             }
             // `force` is the only way to lower the replica count, so here it does not accept data loss.
-            RemovalStep::Force if replicas.is_some_and(|replicas| replicas < volume.replicas) => {
+            RemovalStep::Force if replicas.is_some_and(|replicas| replicas < volume.geometry.replicas()) => {
                 self.check_copies(volume, &leaving, loss).and_then(|()| self.check_majority(pool))?;
                 let recheck = || self.recheck_copies(volume, &leaving, loss);
                 return self

@@ -8,7 +8,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use gluster_api::Refusal;
-use gluster_engine::pool::{Change, Peer, Pool};
+use gluster_engine::pool::{Peer, Pool};
 use gluster_engine::store;
 use gluster_format::store::StoreFile;
 
@@ -135,9 +135,7 @@ impl Glusterd {
             Invitation { roster: Some(self.roster(token)), ..Invitation::new(self.id, self.secret()) };
         match peers::send_invitation(self.route(address), &invitation) {
             Ok(InvitationReply::Member { id }) if id == peer.id => Ok(()),
-            Ok(InvitationReply::Joined { id, .. }) if id == peer.id => {
-                self.consensus().propose(Change::AddPeer(peer.clone()))
-            }
+            Ok(InvitationReply::Joined { id, .. }) if id == peer.id => self.admit(peer.clone()),
             Ok(InvitationReply::Refused(refusal)) => Err(refusal),
             Ok(_) => Refusal::new(format!(
                 "{name} is either already part of another cluster or having volumes configured"

@@ -1,5 +1,6 @@
 //! Prevents commands from removing the only up-to-date copy of a file, unless `--accept-data-loss` is given.
 
+mod fragments;
 mod inspection;
 mod safety;
 
@@ -14,6 +15,7 @@ use uuid::Uuid;
 use super::brick_path;
 use super::peers::{PeerReply, PeerRequest};
 use super::server::Glusterd;
+pub use fragments::Fragment;
 use inspection::PendingHeals;
 pub use inspection::{Inspection, blames, changelog_key, is_blank};
 pub use safety::Replica;
@@ -30,11 +32,6 @@ pub enum DataLoss {
     Refused,
     /// `--accept-data-loss` was given.
     Accepted,
-}
-
-/// Iterates over the replica sets of a volume.
-pub fn sets(volume: &Volume) -> impl Iterator<Item = &[Brick]> {
-    volume.bricks.chunks(volume.replicas.max(1) as usize)
 }
 
 fn refusal(volume: &Volume, what: &str, danger: &Hazard) -> Refusal {
@@ -71,7 +68,8 @@ impl Glusterd {
             volume: volume.name.clone(),
             volume_id: volume.id,
             brick: brick.clone(),
-            set: set.iter().map(|brick| brick.id.clone()).collect(),
+            // Only replicas blame each other.
+            set: set.iter().filter(|_| !volume.is_dispersed()).map(|brick| brick.id.clone()).collect(),
         };
         self.request(brick.server, request)
     }
@@ -151,13 +149,19 @@ impl Glusterd {
         leaving: &[&Brick],
     ) -> Result<(), Refusal> {
         let is_started: bool = volume.state == VolumeState::Started;
-        for set in sets(volume) {
+        for set in volume.sets() {
             let names: Vec<String> =
                 set.iter().filter(|brick| leaving.contains(brick)).map(Brick::to_string).collect();
             if !names.is_empty() {
-                let what = format!("{} may hold the only current copy of some files", names.join(" and "));
+                let held: &str =
+                    if volume.is_dispersed() { "a needed fragment" } else { "the only current copy" };
+                let what = format!("{} may hold {held} of some files", names.join(" and "));
                 self.await_heal(volume, timeout, || {
-                    check_removal(&self.inspect(volume, set), leaving, is_started)
+                    let set: Vec<Replica<'_>> = self.inspect(volume, set);
+                    match volume.geometry.data_bricks() {
+                        Some(needed) => self.check_fragments(volume, &set, leaving, needed),
+                        None => check_removal(&set, leaving, is_started),
+                    }
                 })
                 .map_err(|danger| refusal(volume, &what, &danger))?;
             }
@@ -165,7 +169,7 @@ impl Glusterd {
         Ok(())
     }
 
-    /// Refuses unless each replica set keeps a current copy without the `leaving` bricks.
+    /// Refuses unless each set keeps a current copy, or enough current fragments, without the `leaving` bricks.
     pub(super) fn check_copies(
         &self,
         volume: &Volume,
@@ -198,7 +202,7 @@ impl Glusterd {
     /// new bricks from it. `--accept-data-loss` skips the check.
     pub(super) fn check_sources(&self, volume: &Volume, loss: DataLoss) -> Result<(), Refusal> {
         let is_started: bool = volume.state == VolumeState::Started;
-        for set in sets(volume).filter(|_| loss == DataLoss::Refused) {
+        for set in volume.sets().filter(|_| loss == DataLoss::Refused) {
             self.await_heal(volume, HEAL_TIMEOUT, || check_growth(&self.inspect(volume, set), is_started))
                 .map_err(|danger| {
                     refusal(volume, "New replicas need current bricks to be filled from", &danger)

@@ -148,13 +148,17 @@ fn check_bricks(subject: &mut Subject, volume: &Volume, servers: &Servers) {
         return;
     }
     let option = |key| volume.options.iter().find(|(set, _)| set == key).map(|(_, value)| &**value);
-    let replicas = volume.replicas.max(1) as usize;
-    let quorum = Quorum::of(option("cluster.quorum-type"), option("cluster.quorum-count"), replicas);
-    for (number, set) in up.chunks_exact(replicas).enumerate() {
-        let has_data = set[..replicas - usize::from(volume.has_arbiter)].contains(&true);
-        if !has_data || replicas > 1 && !quorum.is_met(count_up(set), replicas, set[0]) {
+    let size: usize = volume.geometry.set_size();
+    let quorum = Quorum::of(option("cluster.quorum-type"), option("cluster.quorum-count"), size);
+    for (number, set) in up.chunks_exact(size).enumerate() {
+        let has_data = set[..size - usize::from(volume.geometry.has_arbiter())].contains(&true);
+        let is_available: bool = match volume.disperse_quorum() {
+            Some(needed) => count_up(set) >= needed,
+            None => has_data && (size == 1 || quorum.is_met(count_up(set), size, set[0])),
+        };
+        if !is_available {
             let reason =
-                format!("subvolume {number} has {} of {} up", count_up(set), count(replicas as u64, "brick"));
+                format!("subvolume {number} has {} of {} up", count_up(set), count(size as u64, "brick"));
             subject.raise_for(&condition::VOLUME_UNAVAILABLE, &number.to_string(), reason);
         }
     }

@@ -11,6 +11,7 @@ pub fn required(request: &Request) -> Role {
         Peers
         | Volumes
         | Options
+        | OpVersion
         | WorkingDirectory
         | Status { .. }
         | Task { .. }

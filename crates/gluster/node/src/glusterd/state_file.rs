@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 
 use gluster_api::{Refusal, Volume, VolumeState};
 use gluster_engine::pool::Pool;
-use gluster_engine::store::OP_VERSION;
 use jiff::Zoned;
 
 use super::disks;
@@ -34,7 +33,8 @@ impl Glusterd {
     }
 
     fn state(&self, pool: &Pool) -> String {
-        let mut to = format!("[Global]\nMYUUID: {}\nop-version: {OP_VERSION}\n\n[Global options]\n", self.id);
+        let mut to =
+            format!("[Global]\nMYUUID: {}\nop-version: {}\n\n[Global options]\n", self.id, pool.op_version());
         for (key, value) in &pool.options {
             let _ = writeln!(to, "{key}: {value}");
         }
@@ -96,11 +96,12 @@ impl Glusterd {
         }
         add("snap_count", &0);
         add("stripe_count", &1);
-        add("replica_count", &volume.replicas);
+        add("replica_count", &volume.geometry.replicas());
         add("subvol_count", &volume.subvolume_count());
-        add("arbiter_count", &u8::from(volume.has_arbiter));
-        add("disperse_count", &0);
-        add("redundancy_count", &0);
+        add("arbiter_count", &u8::from(volume.geometry.has_arbiter()));
+        let (disperse_count, redundancy_count) = volume.geometry.disperse_counts();
+        add("disperse_count", &disperse_count);
+        add("redundancy_count", &redundancy_count);
         add("quorum_status", &"not_applicable");
         add("snapd_svc.online_status", &"Offline");
         add("snapd_svc.inited", &"True");
@@ -116,7 +117,7 @@ impl Glusterd {
         add("rebalance.files", &task.files);
         add("rebalance.data", &format!("{}Bytes", task.bytes));
         add("time_left", &task.time_left_s.unwrap_or(0));
-        if volume.is_replicated() {
+        if volume.is_redundant() {
             let is_online =
                 volume.state == VolumeState::Started && self.processes.self_heal_pid(volume).is_some();
             add("shd_svc.online_status", &if is_online { "Online" } else { "Offline" });

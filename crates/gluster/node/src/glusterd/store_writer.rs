@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use gluster_api::{Brick, Volume};
 use gluster_conf::findings::Component;
+use gluster_conf::options::Release;
 use gluster_conf::store::FileKind;
 use gluster_engine::pool::Pool;
 use gluster_engine::store::{self, LocalBrickInfo};
@@ -39,10 +40,10 @@ impl Glusterd {
             )?;
         }
         store_files::replace(&self.settings.directory.join("options"), &store::options(pool))?;
-        pool.volumes.iter().try_for_each(|volume| self.write_volume(volume))
+        pool.volumes.iter().try_for_each(|volume| self.write_volume(volume, pool.release()))
     }
 
-    fn write_volume(&self, volume: &Volume) -> io::Result<()> {
+    fn write_volume(&self, volume: &Volume, release: Release) -> io::Result<()> {
         // The files of a held volume stay untouched until the pool commits a change to it, such as a repair.
         let is_stored = || {
             let info = store_files::read(&self.settings.volume_directory(&volume.name).join("info"))
@@ -51,33 +52,36 @@ impl Glusterd {
                 && info.get("volume-id") == Some(&volume.id.to_string())
         };
         if !volume.is_held(Component::Clients) || !is_stored() {
-            self.write_files(volume)?;
+            self.write_files(volume, release)?;
         }
         self.reconcile_rebalance(&volume.name)
     }
 
     /// Writes a volume's volfiles and store files, and makes running bricks reload changed volfiles. `info`
     /// comes last, so that its version implies that the other files are current.
-    pub(super) fn write_files(&self, volume: &Volume) -> io::Result<()> {
+    pub(super) fn write_files(&self, volume: &Volume, release: Release) -> io::Result<()> {
         let directory = self.settings.volume_directory(&volume.name);
         std::fs::create_dir_all(directory.join("bricks"))?;
         let name = &volume.name;
-        let client = |trust| volgen::client(volume, trust);
+        let client = |trust| volgen::client(volume, trust, release);
         write_if_changed(&directory.join(format!("{name}.tcp-fuse.vol")), &client(Trust::Untrusted))?;
         write_if_changed(&directory.join(format!("trusted-{name}.tcp-fuse.vol")), &client(Trust::Trusted))?;
-        if volume.is_replicated() {
+        if volume.subvolume_count() > 1 {
+            write_if_changed(&directory.join(format!("{name}-rebalance.vol")), &volgen::rebalance(volume))?;
+        }
+        if volume.is_redundant() {
             write_if_changed(&directory.join(format!("{name}-shd.vol")), &volgen::self_heal(volume))?;
         }
         for brick in &volume.bricks {
             let running = self.processes.brick(name, brick);
             self.write_brick(volume, brick, running.map_or(0, |running| running.port))?;
             let path = self.settings.brick_volfile(name, brick);
-            let has_changed = write_if_changed(&path, &self.brick_volfile(volume, brick))?;
+            let has_changed = write_if_changed(&path, &self.brick_volfile(volume, brick, release))?;
             if let Some(running) = running.filter(|_| has_changed) {
                 Processes::reload(running);
             }
         }
-        store_files::replace(&directory.join("info"), &store::volume(volume))
+        store_files::replace(&directory.join("info"), &store::volume(volume, release))
     }
 
     /// Writes a brick's store file. `port` is 0 for a brick that is not running.
@@ -102,7 +106,7 @@ impl Glusterd {
     }
 
     /// Generates a brick's volfile with this server's local details.
-    pub(super) fn brick_volfile(&self, volume: &Volume, brick: &Brick) -> String {
+    pub(super) fn brick_volfile(&self, volume: &Volume, brick: &Brick, release: Release) -> String {
         let own = disks::locate(Path::new(&brick.path)).2;
         let shares = |other: &&Brick| disks::locate(Path::new(&other.path)).2 == own;
         let shared_bricks =
@@ -110,7 +114,9 @@ impl Glusterd {
         let bind = self.settings.bind.map(|address| address.to_string());
         let directory = self.settings.directory.to_string_lossy();
         let stored = store_files::text(&self.settings.brick_volfile(&volume.name, brick));
-        let has_simple_quota: bool = stored.is_ok_and(|text| text.contains("type features/simple-quota"));
+        // GlusterFS 11 has the translator at any op-version, and its running brick must keep its graph.
+        let has_simple_quota: bool =
+            release == Release::V11 || stored.is_ok_and(|text| text.contains("type features/simple-quota"));
         volgen::brick(
             volume,
             brick,

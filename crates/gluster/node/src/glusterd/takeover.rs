@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Context, bail, ensure};
-use gluster_conf::options::boolean;
+use gluster_conf::options::{OP_VERSION_11, boolean};
 use gluster_engine::pool::{Peer, Pool};
 use gluster_engine::store;
 use gluster_format::store::StoreFile;
@@ -71,9 +71,23 @@ pub fn pool(settings: &Settings, id: Uuid) -> anyhow::Result<Option<Pool>> {
             path.display()
         );
     }
-    let identity: StoreFile = read(&settings.directory.join("glusterd.info"))?;
-    let op_version: Option<u32> = identity.get("operating-version").and_then(|version| version.parse().ok());
+    let op_version: Option<u32> = op_version(settings)?;
     Ok(Some(Pool { peers, volumes, options, options_version, is_handed_back: false, op_version }))
+}
+
+/// Reads the `operating-version` from `glusterd.info`.
+///
+/// # Errors
+/// If it is malformed, or that of a later GlusterFS than Lockstep knows.
+pub fn op_version(settings: &Settings) -> anyhow::Result<Option<u32>> {
+    let path = settings.directory.join("glusterd.info");
+    let parse = |text: &str| {
+        let version = text.parse::<u32>().ok().filter(|version| (1..=OP_VERSION_11).contains(version));
+        version.with_context(|| {
+            format!("{}: operating-version={text} is not a number from 1 to {OP_VERSION_11}", path.display())
+        })
+    };
+    read(&path)?.get("operating-version").map(parse).transpose()
 }
 
 #[cfg(test)]

@@ -19,7 +19,7 @@ impl Glusterd {
     pub(super) fn client_volfile(&self, pool: &Pool, key: &str, is_local: bool) -> Option<String> {
         let key = key.trim_start_matches('/');
         if let Some(name) = key.strip_prefix("shd/") {
-            let is_healed = |volume: &&Volume| volume.is_replicated() || volume.has_foreign_layout();
+            let is_healed = |volume: &&Volume| volume.is_redundant() || volume.has_foreign_layout();
             let volume = pool.volume(name).ok().filter(|volume| is_local && is_healed(volume))?;
             let path = self.settings.volume_directory(name).join(format!("{name}-shd.vol"));
             return self.stored_or(volume, &path, || volgen::self_heal(volume));
@@ -28,13 +28,13 @@ impl Glusterd {
         let volume = pool.volume(name).ok()?;
         let (trust, prefix) = if is_local { (Trust::Trusted, "trusted-") } else { (Trust::Untrusted, "") };
         let path = self.settings.volume_directory(name).join(format!("{prefix}{name}.tcp-fuse.vol"));
-        self.stored_or(volume, &path, || volgen::client(volume, trust))
+        self.stored_or(volume, &path, || volgen::client(volume, trust, pool.release()))
     }
 
     /// The volfile that `glusterd` serves to a brick process that runs GlusterFS's `glusterfsd`.
     pub(super) fn served_brick_volfile(&self, volume: &Volume, brick: &Brick) -> Option<String> {
         let path = self.settings.brick_volfile(&volume.name, brick);
-        self.stored_or(volume, &path, || self.brick_volfile(volume, brick))
+        self.stored_or(volume, &path, || self.brick_volfile(volume, brick, self.pool().release()))
     }
 
     fn stored_or(&self, volume: &Volume, path: &Path, generate: impl FnOnce() -> String) -> Option<String> {

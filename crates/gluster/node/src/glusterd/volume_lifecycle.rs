@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use gluster_api::{BrickSpec, ProcessRole, ProcessStatus, Refusal};
+use gluster_api::{BrickSpec, Geometry, ProcessRole, ProcessStatus, Refusal};
 use gluster_engine::pool::{Change, NewBrick, NewVolume, Pool};
 use uuid::Uuid;
 
@@ -19,8 +19,7 @@ impl Glusterd {
         &self,
         pool: &Pool,
         name: String,
-        replicas: u32,
-        has_arbiter: bool,
+        geometry: Geometry,
         bricks: &[BrickSpec],
         force: bool,
     ) -> Result<(), Refusal> {
@@ -32,8 +31,7 @@ impl Glusterd {
         let new = NewVolume {
             name,
             id,
-            replicas,
-            has_arbiter,
+            geometry,
             bricks: bricks.clone(),
             user: Uuid::new_v4().to_string(),
             password: Uuid::new_v4().to_string(),
@@ -52,7 +50,7 @@ impl Glusterd {
         volume_id: Uuid,
         force: bool,
     ) -> Result<(), Refusal> {
-        pool.clone().apply(&change)?;
+        self.check_readable_by_all(pool, &change)?;
         let step = if matches!(change, Change::Create(_)) { Phase::Staging } else { Phase::PreValidation };
         self.with_brick_paths(bricks, volume_id, force, step, || self.commit(change))
     }

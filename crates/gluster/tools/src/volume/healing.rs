@@ -125,15 +125,13 @@ fn heal_count(gluster: &Cli, name: &str, of: Option<&BrickSpec>) -> Result<Strin
     let volumes = gluster.volumes()?;
     let volume = volumes.into_iter().find(|volume| volume.name == name);
     let volume = volume.ok_or_else(|| refused(format!("Volume {name} does not exist")))?;
-    if !volume.is_replicated() {
-        return Err(refused(format!("Volume {name} is not of type replicate or disperse")));
-    }
+    volume.require_heal_statistics().map_err(|refusal| refused(refusal.0))?;
     let processes = status::processes(gluster, name, true).map_err(|failure| match failure {
         Failure::Refused(reason) => refused(format!("{reason}.")),
         other => other,
     })?;
     let mut text = format!("{title} on volume {name} has been successful \n");
-    for set in volume.bricks.chunks(volume.replicas as usize) {
+    for set in volume.sets() {
         if of.is_some_and(|of| !set.iter().any(|brick| BrickSpec::from(brick) == *of)) {
             continue;
         }

@@ -1,7 +1,7 @@
 //! The read-only commands `volume list`, `volume info`, `volume get` and `volume set help`.
 
 use gluster_api::{Refusal, Request, Response, Volume};
-use gluster_conf::options::{self, Default, ValueType};
+use gluster_conf::options::{self, Default, OP_VERSION, OP_VERSION_10, Release, ValueType};
 
 use crate::session::{Cli, Failure, unexpected_response};
 use crate::{text, xml};
@@ -47,15 +47,37 @@ fn global_options(gluster: &Cli) -> Result<Vec<(String, String)>, Failure> {
     }
 }
 
+/// Fetches the pool's op-version. A `glusterd` of the first release rejects the request, and always runs at
+/// that of GlusterFS 10.
+fn op_version(gluster: &Cli) -> Result<u32, Failure> {
+    match gluster.request(&Request::OpVersion) {
+        Ok(Response::OpVersion(version)) => Ok(version),
+        Ok(_) => Err(unexpected_response()),
+        Err(Failure::Refused(_)) => Ok(OP_VERSION_10),
+        Err(failure) => Err(failure),
+    }
+}
+
 /// `volume get`: prints one option or `all`, of a volume or of the pool.
 pub fn get(gluster: &Cli, name: &str, typed: &str) -> Result<String, Failure> {
+    let op_version: u32 = op_version(gluster)?;
+    let of_pool = || {
+        let mut set: Vec<(String, String)> = global_options(gluster)?;
+        set.push((OP_VERSION.into(), op_version.to_string()));
+        Ok(options::list_global(&set, typed))
+    };
     let found = if name == "all" {
-        options::list_global(&global_options(gluster)?, typed)
+        of_pool()?
     } else {
         let volumes = gluster.volumes()?;
         let volume = volumes.into_iter().find(|volume| volume.name == name);
         let volume = volume.ok_or_else(|| Refusal(format!("Volume {name} does not exist")));
-        volume.and_then(|volume| options::list(&volume.options, typed))
+        match volume {
+            Ok(_) if options::key(typed).is_ok_and(options::is_global) => of_pool()?,
+            volume => {
+                volume.and_then(|volume| options::list(&volume.options, typed, Release::of(op_version)))
+            }
+        }
     };
     match found {
         Ok(rows) if gluster.options.is_xml => Ok(xml::options(&rows)),
@@ -72,10 +94,13 @@ pub fn get(gluster: &Cli, name: &str, typed: &str) -> Result<String, Failure> {
 }
 
 /// `volume set help`: prints each option with its default, its values and its support class.
-pub fn set_help() -> String {
-    let documented = options::all().filter(|option| option.default != Default::Unlisted);
+pub fn set_help(gluster: &Cli) -> String {
+    // Help is also of use while glusterd is down.
+    let release = Release::of(op_version(gluster).unwrap_or(OP_VERSION_10));
+    let documented = options::all()
+        .filter(|option| option.default != Default::Unlisted && !release.has_dropped(option.key));
     let entries = documented.map(|option| {
-        let default = match option.default {
+        let default = match release.default_of(option) {
             Default::Volfile(value) | Default::Translator(value) => value,
             Default::Absent | Default::Unlisted => "(null)",
         };

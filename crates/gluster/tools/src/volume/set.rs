@@ -1,6 +1,9 @@
 //! The `volume set` and `volume reset` commands.
 
+use std::io::ErrorKind;
+
 use gluster_api::Request;
+use gluster_conf::groups;
 
 use super::{Messages, execute_and_format};
 use crate::session::{Cli, Failure, usage_error};
@@ -45,8 +48,14 @@ fn parse_pairs(words: &[&str]) -> Result<Vec<(String, String)>, Failure> {
     Ok(options)
 }
 
+/// Reads a group from its file. A standard group needs none, because only GlusterFS's packages install them.
 fn read_group(group: &str) -> Result<Vec<(String, String)>, Failure> {
     let path = format!("{GROUPS}/{}", group.trim());
+    if let Some(pairs) = groups::standard(group.trim())
+        && std::fs::symlink_metadata(&path).is_err_and(|error| error.kind() == ErrorKind::NotFound)
+    {
+        return Ok(pairs.iter().map(|[key, value]| ((*key).to_owned(), (*value).to_owned())).collect());
+    }
     let bytes: Vec<u8> = std::fs::read(&path).map_err(|error| {
         let error = error.to_string();
         let reason = error.split_once(" (os error").map_or(error.as_str(), |(words, _)| words);

@@ -112,7 +112,7 @@ fn select_processes(
     let (Some(only), Some(volume)) = (only, volume) else { return Ok(processes) };
     let name = &volume.name;
     match only {
-        "shd" if !volume.is_replicated() => {
+        "shd" if !volume.is_redundant() => {
             return Err(Failure::Refused(format!("Volume {name} is not Self-heal compatible")));
         }
         "shd" if !volume.wants_self_heal() => {

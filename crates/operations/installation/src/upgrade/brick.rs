@@ -71,7 +71,11 @@ fn is_dispensable(set: &[(String, String)], replicas: u32, index: usize) -> bool
 pub fn restart(pid: u32) -> anyhow::Result<()> {
     let (volume, index, clients) = find(pid)?;
     let brick = BrickSpec::from(&volume.bricks[index]);
-    ensure!(is_dispensable(&volume.options, volume.replicas, index), "clients cannot write without {brick}");
+    let can_write: bool = match volume.disperse_quorum() {
+        Some(needed) => needed < volume.geometry.set_size(),
+        None => is_dispensable(&volume.options, volume.geometry.replicas(), index),
+    };
+    ensure!(can_write, "clients cannot write without {brick}");
     // glusterd refuses while a replica is down or waits to be healed from this brick.
     retry(|| {
         call_glusterd(&Request::SwitchBrick {

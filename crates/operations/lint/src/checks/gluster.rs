@@ -3,7 +3,7 @@
 use std::net::Ipv4Addr;
 
 use gluster_conf::findings::Finding;
-use gluster_conf::options::{GLOBAL_OPTIONS, boolean, seconds};
+use gluster_conf::options::{boolean, is_global, seconds};
 use gluster_conf::store::{FileKind, path_in_name};
 
 use super::hosts::corrected;
@@ -40,9 +40,7 @@ pub fn check(system: &System, report: &mut Report) {
 fn unsupported(volume: &Volume, report: &mut Report) {
     for (key, value) in &volume.settings {
         // Options of the whole pool are noted once, where they are read.
-        let is_noted: bool = GLOBAL_OPTIONS.iter().any(|(of_all, _)| of_all == key)
-            || key == "type" && volume.count("disperse_count").is_some();
-        if let Some(finding) = Finding::of(FileKind::Info, key, &value.text).filter(|_| !is_noted) {
+        if let Some(finding) = Finding::of(FileKind::Info, key, &value.text).filter(|_| !is_global(key)) {
             report.add(Code::Unsupported, &value.at, format!("volume {}: {}", volume.name, finding.setting));
         }
     }

@@ -16,7 +16,13 @@ pub fn created(commands: &[Command], report: &mut Report) -> Vec<Volume> {
         };
         match (verb, rest) {
             ("create", _) => volumes.extend(create(name, rest, &command.at).map(|volume| (name, volume))),
-            ("set", pairs) => {
+            ("set", words) => {
+                let pairs: &[&str] = match words {
+                    ["group", group] => {
+                        gluster_conf::groups::standard(group).unwrap_or_default().as_flattened()
+                    }
+                    words => words,
+                };
                 let Some(volume) = volumes.get_mut(name) else { continue };
                 for [key, value] in pairs.as_chunks::<2>().0 {
                     let key = gluster_conf::options::key(key).unwrap_or(key);

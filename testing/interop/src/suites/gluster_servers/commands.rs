@@ -4,9 +4,9 @@
 //! `commands/NAME.txt` has one shell command per line. It runs on the first server, unless the line starts
 //! with `@1` for another server or `@web0` for the client. `#` starts a comment. Where Lockstep's output
 //! differs on purpose, the expected lines follow the command, each prefixed with `>`, and a comment above
-//! gives the reason.
+//! gives the reason. The prefix `10>` or `11>` limits such a line to one version of GlusterFS.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::fmt::Write;
 use std::sync::LazyLock;
 
@@ -15,7 +15,7 @@ use regex::{Captures, Regex};
 
 use super::pool::Pool;
 use super::volume::Implementation;
-use super::{GlusterContext, NEEDS};
+use super::{GlusterContext, NEEDS, version};
 use crate::scenario::Scenario;
 use crate::subprocess::Finished;
 
@@ -67,7 +67,7 @@ macro_rules! commands {
 /// The test scenarios that compare `gluster` commands on Lockstep and on GlusterFS, and that can all reuse
 /// the same two pools.
 pub const COMMANDS: &[Scenario<GlusterContext>] =
-    commands!["words" "create" "life" "set" "bricks" "rebalance" "looks"];
+    commands!["words" "create" "life" "set" "bricks" "rebalance" "looks" "disperse" "files"];
 
 /// The test scenarios that compare `gluster` commands on Lockstep and on GlusterFS, and that need new pools
 /// because they probe or kill servers.
@@ -92,6 +92,8 @@ pub const OF_SERVERS: &[Scenario<GlusterContext>] = &[
 pub struct Pools {
     ours: Pool,
     originals: Pool,
+    /// The major version of GlusterFS, whose op-version both pools have.
+    version: u32,
 }
 
 /// A pool cannot mix both implementations: a probe must fail in either direction.
@@ -125,7 +127,14 @@ impl Pools {
             pool.join(joined)?;
             anyhow::Ok(pool)
         };
-        Ok(Self { ours: pool(Implementation::Lockstep)?, originals: pool(Implementation::GlusterFs)? })
+        let (ours, version): (Pool, u32) = (pool(Implementation::Lockstep)?, version::major()?);
+        if version > 10 {
+            let raise: String = format!("gluster volume set all cluster.op-version {version}0000");
+            for server in [0].into_iter().chain(joined..SERVERS) {
+                ours.run(server, &raise)?;
+            }
+        }
+        Ok(Self { ours, originals: pool(Implementation::GlusterFs)?, version })
     }
 
     /// The pools that most scenarios share, started on first use.
@@ -139,7 +148,7 @@ impl Pools {
     fn compare(&self, text: &str) -> anyhow::Result<()> {
         let (mut expected, mut found) = (UuidNumbers::default(), UuidNumbers::default());
         let mut differences = String::new();
-        for line in read(text) {
+        for line in read(text, self.version) {
             let original = expected.replace(&transcript(&self.originals, line.typed)?);
             let ours = found.replace(&transcript(&self.ours, line.typed)?);
             let wanted = line.instead.as_ref().unwrap_or(&original);
@@ -149,6 +158,7 @@ impl Pools {
                 None => ours == original,
             };
             if !is_wanted {
+                let (wanted, ours) = without_common_lines(wanted, &ours);
                 let _ = writeln!(differences, "$ {}\nexpected:\n{wanted}ours:\n{ours}", line.typed);
             } else if line.instead.is_some() && ours == original {
                 let _ = writeln!(
@@ -164,11 +174,29 @@ impl Pools {
     }
 }
 
-fn read(text: &str) -> Vec<Line<'_>> {
+/// Drops the lines with which both texts start, and those with which both end.
+fn without_common_lines(one: &str, other: &str) -> (String, String) {
+    let [mut one, mut other] =
+        [one, other].map(|text| text.split_inclusive('\n').collect::<VecDeque<&str>>());
+    while !one.is_empty() && one.front() == other.front() {
+        one.pop_front();
+        other.pop_front();
+    }
+    while !one.is_empty() && one.back() == other.back() {
+        one.pop_back();
+        other.pop_back();
+    }
+    (one.into_iter().collect(), other.into_iter().collect())
+}
+
+fn read(text: &str, version: u32) -> Vec<Line<'_>> {
     let mut lines: Vec<Line<'_>> = Vec::new();
     for line in text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
-        match (line.strip_prefix('>'), lines.last_mut()) {
-            (Some(output), Some(last)) => {
+        let exception =
+            line.split_once('>').filter(|(only, _)| only.bytes().all(|byte| byte.is_ascii_digit()));
+        match (exception, lines.last_mut()) {
+            (Some((only, _)), _) if only.parse().is_ok_and(|only: u32| only != version) => {}
+            (Some((_, output)), Some(last)) => {
                 let instead = last.instead.get_or_insert_default();
                 *instead += output.strip_prefix(' ').unwrap_or(output);
                 *instead += "\n";

@@ -17,12 +17,12 @@ const SERVERS: usize = 4;
 const LOAD: Duration = Duration::from_millis(500);
 
 /// Runs the administrator's commands for a takeover, a hand-back and a second takeover. The client must lose
-/// no line.
-pub fn there_and_back() -> anyhow::Result<()> {
+/// no line. `geometry` holds the words of `volume create` that precede the bricks.
+pub fn there_and_back(geometry: &str) -> anyhow::Result<()> {
     let pool = Pool::joined(&[Implementation::GlusterFs; SERVERS])?;
     let bricks: Vec<String> =
         (0..SERVERS).map(|server| format!("gluster-{server:02}-servers:/srv/brick")).collect();
-    let create = format!("gluster --mode=script volume create webData replica 2 {}", bricks.join(" "));
+    let create = format!("gluster --mode=script volume create webData {geometry} {}", bricks.join(" "));
     for line in
         [&*create, "gluster volume set webData auth.allow '192.168.50.*'", "gluster volume start webData"]
     {
@@ -47,7 +47,7 @@ pub fn there_and_back() -> anyhow::Result<()> {
 }
 
 fn take_over(pool: &Pool) -> anyhow::Result<()> {
-    let before = volume_info(pool, 0)?;
+    let before: Vec<String> = all_volume_infos(pool)?;
     for server in 0..SERVERS {
         if server == SERVERS - 1 {
             let early = pool.finish(0, "gluster adopt")?;
@@ -66,8 +66,8 @@ fn take_over(pool: &Pool) -> anyhow::Result<()> {
     pool.run(0, "gluster adopt")?;
     for server in 0..SERVERS {
         pool.wait_for(server, &format!("[ $(gluster pool list | grep -c ' *Connected') = {SERVERS} ]"))?;
-        let after = volume_info(pool, server)?;
-        ensure!(before == after, "before:\n{before}\nafter:\n{after}");
+        let (before, after) = (&before[server], volume_info(pool, server)?);
+        ensure!(*before == after, "before:\n{before}\nafter:\n{after}");
     }
     pool.run(1, "gluster volume set webData diagnostics.client-log-level INFO").map(drop)
 }
@@ -75,7 +75,7 @@ fn take_over(pool: &Pool) -> anyhow::Result<()> {
 fn hand_back(pool: &Pool, bricks: &[String]) -> anyhow::Result<()> {
     // The other half keep running Lockstep's brick under GlusterFS's glusterd.
     switch_bricks(pool, &bricks[..SERVERS / 2], "hand-back", "glusterfsd")?;
-    let before = volume_info(pool, 0)?;
+    let before: Vec<String> = all_volume_infos(pool)?;
     pool.run(2, "gluster hand-back")?;
     for server in 0..SERVERS {
         pool.stop_glusterd(server)?;
@@ -84,8 +84,8 @@ fn hand_back(pool: &Pool, bricks: &[String]) -> anyhow::Result<()> {
     }
     for server in 0..SERVERS {
         pool.wait_for(server, &format!("[ $(gluster pool list | grep -c ' *Connected') = {SERVERS} ]"))?;
-        let after = volume_info(pool, server)?;
-        ensure!(before == after, "before:\n{before}\nafter:\n{after}");
+        let (before, after) = (&before[server], volume_info(pool, server)?);
+        ensure!(*before == after, "before:\n{before}\nafter:\n{after}");
     }
     pool.wait_for(3, &format!("[ $(gluster volume status webData | grep -c '^Brick.* Y ') = {SERVERS} ]"))?;
     pool.run(3, "gluster volume set webData diagnostics.client-log-level WARNING")?;
@@ -107,11 +107,22 @@ fn switch_bricks(pool: &Pool, bricks: &[String], verb: &str, program: &str) -> a
     Ok(())
 }
 
-/// A server's `volume info`, sorted because GlusterFS reverses the order of options at each start.
+fn all_volume_infos(pool: &Pool) -> anyhow::Result<Vec<String>> {
+    (0..SERVERS).map(|server| volume_info(pool, server)).collect()
+}
+
+/// A server's `volume info`, op-version and client volfiles. The first is sorted, because GlusterFS reverses the
+/// order of options at each start.
 /// GlusterFS 11 shows `nfs.disable` for a new volume but does not store it, so its own restart drops that line.
 fn volume_info(pool: &Pool, server: usize) -> anyhow::Result<String> {
     let is_stored: bool =
         pool.run(server, "cat /var/lib/glusterd/vols/webData/info")?.contains("nfs.disable");
     let filter: &str = if is_stored { "cat" } else { "grep -v ^nfs.disable:" };
-    pool.run(server, &format!("gluster volume info webData | {filter} | sort"))
+    pool.run(
+        server,
+        &format!(
+            "gluster volume info webData | {filter} | sort; gluster volume get all cluster.op-version
+             cd /var/lib/glusterd; cat glusterd.info vols/webData/webData.tcp-fuse.vol vols/webData/webData-shd.vol"
+        ),
+    )
 }

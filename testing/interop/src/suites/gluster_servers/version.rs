@@ -27,3 +27,10 @@ pub fn replace(_: &Segment, packages: &Path) -> anyhow::Result<()> {
     println!("against {}", version.lines().next().unwrap_or_default());
     Ok(())
 }
+
+/// The major version of the GlusterFS that the suite runs against.
+pub fn major() -> anyhow::Result<u32> {
+    let text: String = output(Command::new("/usr/sbin/glusterfs").arg("--version"))?;
+    let number = text.split([' ', '.']).nth(1).and_then(|number| number.parse().ok());
+    number.with_context(|| format!("glusterfs --version printed: {text}"))
+}

@@ -131,6 +131,7 @@ pub fn mixed(first: &Path, second: &Path) {
     b.wait_for("gluster volume status data clients", &["a:/bricks/data"]);
 
     change_options(&site);
+    refuse_what_one_release_lacks(&site);
     rebalance(&site);
     replace_brick(&site);
 
@@ -163,6 +164,24 @@ fn change_options(site: &Site) {
             assert_agreement(site, server);
         }
         change(site, server, "gluster volume reset spare");
+    }
+}
+
+/// Tests that no server of a mixed pool accepts a change that the earlier release would misread.
+fn refuse_what_one_release_lacks(site: &Site) {
+    for (name, tool) in [("a", ""), ("a", OTHER), ("b", "")] {
+        let server = site.server(name);
+        for command in
+            ["create coded disperse 3 {a,b,c}:/bricks/coded force", "set all cluster.op-version 110000"]
+        {
+            assert_eq!(
+                server.attempt(&format!("{tool} gluster volume {command}")).status,
+                Some(1),
+                "{command}"
+            );
+        }
+        server.prints(0, &format!("{tool} gluster volume get all cluster.op-version"), &["100000"]);
+        assert_agreement(site, server);
     }
 }
 

@@ -80,7 +80,7 @@ impl World {
             agreed: BTreeMap::new(),
             reinstalls: false,
         };
-        world.start(0, RaftStorage::alone(&world.path(0), id(0)));
+        world.start(0, RaftStorage::alone(&world.path(0), id(0), None));
         for server in 1..SERVERS {
             world.start(server, RaftStorage::non_voter(&world.path(server), id(server), Pool::default()));
             let (reply, outcome) = sync_channel(1);

@@ -70,7 +70,7 @@ fn a_server_that_restarts_alone_knows_committed_changes() {
         servers.lock().expect("no panic").insert(raft_id(id), Arc::clone(&consensus));
         (consensus, receiver)
     };
-    let (first, _) = begin(a, RaftStorage::alone(&path(a), a));
+    let (first, _) = begin(a, RaftStorage::alone(&path(a), a, None));
     let (_second, receiver) = begin(b, RaftStorage::non_voter(&path(b), b, Pool::default()));
     first.propose(Change::AddPeer(Peer { id: b, names: vec!["b".into()] })).expect("b joins");
     first.propose(name(a, "agreed")).expect("a majority");

@@ -68,9 +68,9 @@ fn snapshot(pool: &Pool, members: &ConfState, (index, term): (u64, u64)) -> Snap
 
 impl RaftStorage {
     /// Creates the log of a new pool that has only this server and no volumes.
-    pub fn alone(path: &Path, id: Uuid) -> Self {
+    pub fn alone(path: &Path, id: Uuid, op_version: Option<u32>) -> Self {
         let peers = vec![Peer { id, names: Vec::new() }];
-        Self::founded(path, id, Pool { peers, ..Pool::default() })
+        Self::founded(path, id, Pool { peers, op_version, ..Pool::default() })
     }
 
     /// Creates a log that starts with `pool` and has this server as its only voter.

@@ -23,7 +23,7 @@ pub struct BrickStarter(Vec<(Uuid, Brick)>);
 /// Whether the brick's replica set starts for the first time, in which case all its bricks are expected to be
 /// empty.
 fn is_first_start(old: Option<&Volume>, volume: &Volume, brick: &Brick) -> bool {
-    let mut set = replicas::sets(volume).filter(|set| set.contains(brick)).flatten();
+    let mut set = volume.sets().filter(|set| set.contains(brick)).flatten();
     old.is_some_and(|old| {
         old.state == VolumeState::Created || set.all(|new| old.bricks.iter().all(|known| known.id != new.id))
     })

@@ -19,7 +19,7 @@ use uuid::Uuid;
 const SCAN_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// How many example paths a refusal lists.
-const EXAMPLES_MAX: usize = 3;
+pub(super) const EXAMPLES_MAX: usize = 3;
 
 /// The maximum number of directory handles to follow. More levels than this do not fit in `PATH_MAX`, and
 /// mean that the handles form a loop.
@@ -60,11 +60,14 @@ impl Inspection {
             is_unfilled: blames(root, own) == Ok(true),
             ..Self::default()
         };
+        if set.is_empty() {
+            return Ok(found);
+        }
         let until: Instant = Instant::now() + SCAN_TIMEOUT;
         // Always check the root: a changelog that was set by hand has no index entry.
         found.record_blame(root, &ROOT, own, set);
-        for entry in list(&root.join(INTERNAL_DIR).join("indices/xattrop"))? {
-            let Ok(gfid) = Uuid::try_parse_ascii(entry?.file_name().as_bytes()) else { continue };
+        for gfid in heal_index(root)? {
+            let gfid: Uuid = gfid?;
             if Instant::now() > until {
                 for id in set.iter().filter(|id| *id != own) {
                     found.add(id, || "the rest of an index that is too long to read".into());
@@ -80,13 +83,9 @@ impl Inspection {
 
     /// Records which bricks one inode blames. An unreadable changelog counts against all other bricks.
     fn record_blame(&mut self, root: &Path, gfid: &Gfid, own: &str, set: &[String]) {
-        let directory: Option<PathBuf> = directory_path(root, gfid);
-        let disk_path: PathBuf = root.join(directory.clone().unwrap_or_else(|| handle(gfid).into()));
+        let disk_path: PathBuf = disk_path(root, gfid);
         for id in set.iter().filter(|id| blames(&disk_path, id).unwrap_or(*id != own)) {
-            self.add(id, || match directory.clone().or_else(|| file_path(root, &disk_path)) {
-                Some(path) => observe::text::printable(&Path::new("/").join(path).to_string_lossy()),
-                None => format!("<gfid:{}>", Uuid::from_bytes(*gfid)),
-            });
+            self.add(id, || shown_path(root, gfid));
         }
     }
 
@@ -96,6 +95,26 @@ impl Inspection {
         if pending.examples.len() < EXAMPLES_MAX {
             pending.examples.push(path());
         }
+    }
+}
+
+/// Lists the inodes in a brick's heal index, in no order.
+pub(super) fn heal_index(root: &Path) -> io::Result<impl Iterator<Item = io::Result<Uuid>>> {
+    let entries = list(&root.join(INTERNAL_DIR).join("indices/xattrop"))?;
+    let gfid = |entry: std::fs::DirEntry| Uuid::try_parse_ascii(entry.file_name().as_bytes()).ok();
+    Ok(entries.filter_map(move |entry| entry.map(gfid).transpose()))
+}
+
+/// A path that reaches an inode of the brick at `root` without following a final symbolic link.
+pub(super) fn disk_path(root: &Path, gfid: &Gfid) -> PathBuf {
+    root.join(directory_path(root, gfid).unwrap_or_else(|| handle(gfid).into()))
+}
+
+/// An inode's path in the volume, for a message. Its gfid if the path is unknown.
+pub(super) fn shown_path(root: &Path, gfid: &Gfid) -> String {
+    match directory_path(root, gfid).or_else(|| file_path(root, &root.join(handle(gfid)))) {
+        Some(path) => observe::text::printable(&Path::new("/").join(path).to_string_lossy()),
+        None => format!("<gfid:{}>", Uuid::from_bytes(*gfid)),
     }
 }
 

@@ -51,7 +51,7 @@ impl Replica<'_> {
     }
 
     /// Why the brick cannot serve clients, or `None` if it can.
-    fn unavailability(&self, is_started: bool) -> Option<&'static str> {
+    pub(super) fn unavailability(&self, is_started: bool) -> Option<&'static str> {
         match self.inspection() {
             None => Some("cannot be reached"),
             Some(found) if !found.is_marked => Some("has no volume id: its disk is missing or new"),

@@ -22,7 +22,7 @@ pub const POOL_UNSUPPORTED: Kind = Kind {
     check: check_unsupported,
 };
 
-/// The name of each test volume, with the unsupported option that is set on it.
+/// The name of each test volume, with the option that the old release ignored on it.
 const UNSUPPORTED: [(&str, &str); 3] =
     [("tls", "server.ssl"), ("quota", "features.quota"), ("nfs", "nfs.disable")];
 
@@ -124,10 +124,20 @@ fn check_unsupported(site: &Site) {
     assert_served("plain");
     assert_served("nfs");
     assert_recorded(a, "volumes", "gluster volume info");
-    a.wait_for("lockstep status || test $? -le 2", &UNSUPPORTED.map(|(_, option)| option));
+    a.wait_for("lockstep status || test $? -le 2", &["features.quota", "nfs.disable"]);
     a.run("gluster volume set plain network.ping-timeout 50");
-    a.prints(1, "gluster volume set plain server.ssl on 2>&1", &["server.ssl", "unsupported"]);
-    assert_eq!(a.run("pgrep -cx glusterfsd"), "2\n", "only `plain` and `nfs` may be served");
+    a.prints(
+        1,
+        "gluster volume set plain network.compression on 2>&1",
+        &["network.compression", "unsupported"],
+    );
+    // The brick of `tls` has no certificate, and must not serve in the clear.
+    for volume in ["tls", "quota"] {
+        let line: String =
+            format!("mkdir -p /srv/{volume}; timeout 20 mount -t glusterfs a:/{volume} /srv/{volume}");
+        assert_ne!(a.attempt(&line).status, Some(0), "{volume} is served");
+    }
+    a.prints(1, "gluster volume status quota | grep -c '^Brick.* Y '", &["0"]);
 
     for (volume, option) in UNSUPPORTED {
         a.run(&format!("gluster volume reset {volume} {option}"));
