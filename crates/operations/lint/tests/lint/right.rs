@@ -103,7 +103,10 @@ fn what_lockstep_lacks_is_a_note() {
     assert!(
         root.lint().findings.iter().any(|finding| finding.line == 13 && finding.reason.contains("Mastr"))
     );
-    Scratch::of("gluster").expect(Code::Unsupported, "disperse_count");
+    let root = Scratch::of("gluster");
+    assert!(root.lint().findings.iter().all(|finding| !finding.reason.contains("disperse_count")));
+    root.replace("var/lib/glusterd/vols/disperse/info", "type=4", "type=5");
+    root.expect(Code::Unsupported, "type=5");
 }
 
 #[test]
