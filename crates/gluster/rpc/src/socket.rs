@@ -86,8 +86,10 @@ impl Socket {
             unsafe { bytes.set_len(bytes.len() + length) };
             return Ok(progress);
         };
-        // A read can also complete the TLS record that the previous one began.
-        bytes.reserve(wanted + 2 * TLS_RECORD_BYTES);
+        if wanted > TLS_RECORD_BYTES {
+            // Growing the buffer later would copy it. A read also completes the TLS record that the last one began.
+            bytes.reserve(wanted + 2 * TLS_RECORD_BYTES);
+        }
         CIPHERTEXT.with_borrow_mut(|ciphertext| {
             let room: usize = (wanted + TLS_RECORD_BYTES).min(TLS_BATCH_BYTES);
             let read = rustix::net::recv(self, &mut ciphertext[..room], RecvFlags::DONTWAIT);

@@ -6,7 +6,7 @@ use rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm};
 use x509_cert::der::asn1::{AnyRef, BitStringRef};
 use x509_cert::der::oid::ObjectIdentifier;
 use x509_cert::der::oid::db::{DB, rfc5280};
-use x509_cert::der::{self, Decode, Encode, Reader, SliceReader};
+use x509_cert::der::{self, Decode, Encode, Reader, SliceReader, Tag, Tagged};
 use x509_cert::ext::pkix::{BasicConstraints, KeyUsage};
 use x509_cert::name::Name;
 use x509_cert::time::Time;
@@ -25,9 +25,16 @@ const UNDERSTOOD: [ObjectIdentifier; 5] = [
     rfc5280::ID_CE_CERTIFICATE_POLICIES,
 ];
 
+/// The contents of a DER sequence, without its header.
+fn contents(sequence: &[u8]) -> der::Result<&[u8]> {
+    let any: AnyRef<'_> = AnyRef::from_der(sequence)?;
+    any.tag().assert_eq(Tag::Sequence)?;
+    Ok(any.value())
+}
+
 /// The encoded elements of a DER sequence.
 pub(crate) fn elements(sequence: &[u8]) -> der::Result<Vec<&[u8]>> {
-    let mut reader: SliceReader<'_> = SliceReader::new(AnyRef::from_der(sequence)?.value())?;
+    let mut reader: SliceReader<'_> = SliceReader::new(contents(sequence)?)?;
     let mut found: Vec<&[u8]> = Vec::new();
     while !reader.is_finished() {
         found.push(reader.tlv_bytes()?);
@@ -52,8 +59,8 @@ impl Signed {
         };
         Ok(Self {
             content: content.to_vec(),
-            algorithm: AnyRef::from_der(algorithm)?.value().to_vec(),
-            signature: BitStringRef::from_der(signature)?.raw_bytes().to_vec(),
+            algorithm: contents(algorithm)?.to_vec(),
+            signature: BitStringRef::from_der(signature)?.as_bytes().ok_or(der::ErrorKind::Failed)?.to_vec(),
         })
     }
 
@@ -158,10 +165,10 @@ impl Certificate {
         signature: &[u8],
     ) -> bool {
         let parts: Vec<&[u8]> = elements(&self.public_key).unwrap_or_default();
-        let Some(Ok(kind)) = parts.first().map(|kind| AnyRef::from_der(kind)) else { return false };
+        let Some(Ok(kind)) = parts.first().map(|kind| contents(kind)) else { return false };
         let key: &[u8] = self.fields.subject_public_key_info().subject_public_key.raw_bytes();
         algorithms
-            .filter(|algorithm| *algorithm.public_key_alg_id() == *kind.value())
+            .filter(|algorithm| *algorithm.public_key_alg_id() == *kind)
             .any(|algorithm| algorithm.verify_signature(key, message, signature).is_ok())
     }
 

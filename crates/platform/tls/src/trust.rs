@@ -136,3 +136,42 @@ impl Search<'_> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::{SystemTime, UNIX_EPOCH};
+
+    use certificates::{CURRENT, ECDSA, Identity};
+    use rustls::pki_types::CertificateDer;
+    use rustls::pki_types::pem::PemObject;
+
+    use super::{Certificate, RevocationList, TrustStore};
+
+    #[test]
+    fn no_damaged_certificate_is_trusted() {
+        let directory = tempfile::tempdir().unwrap();
+        let key = |name| Identity::new(directory.path(), name, ECDSA).unwrap();
+        let root = key("root").self_signed().unwrap();
+        let own = key("web").issued_by(&root, CURRENT, "keyUsage=digitalSignature").unwrap();
+        let [root, own] =
+            [root, own].map(|it| CertificateDer::from_pem_file(it.certificate()).unwrap().to_vec());
+        let authorities = vec![Certificate::parse(&root).unwrap()];
+        let store = TrustStore { authorities, path: "ca".into(), depth: 1, revocations: None };
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
+        let is_trusted = |bytes: &[u8]| {
+            assert!(RevocationList::parse(bytes).is_err());
+            Certificate::parse(bytes).is_ok_and(|it| store.search(&[], now, true).verify(&it).is_ok())
+        };
+        for good in [own, root] {
+            assert!(is_trusted(&good));
+            for at in 0..good.len() {
+                assert!(!is_trusted(&good[..at]));
+                for mask in [0x01, 0x20, 0xff] {
+                    let mut damaged = good.clone();
+                    damaged[at] ^= mask;
+                    assert!(!is_trusted(&damaged), "byte {at} ^ {mask:#x}");
+                }
+            }
+        }
+    }
+}
