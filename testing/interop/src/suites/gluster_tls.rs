@@ -2,9 +2,10 @@
 
 mod capture;
 mod refusals;
-mod site;
+pub(super) mod site;
 
 use anyhow::{Context, ensure};
+use certificates::Identity;
 
 use super::gluster_servers::cases::Volumes;
 use super::gluster_servers::{GlusterContext, Implementation, run_all};
@@ -12,7 +13,7 @@ use crate::scenario::{Need, Scenario, Selection};
 use Implementation::{GlusterFs, Lockstep};
 use site::{BRICKS, Host, Site, Trust};
 
-const NEEDS: &[Need] = &[
+pub(super) const NEEDS: &[Need] = &[
     Need::Root,
     Need::Path("/dev/fuse"),
     Need::Program("glusterd"),
@@ -111,6 +112,7 @@ fn heals_and_rebalances() -> anyhow::Result<()> {
 
 /// Both clients stay mounted while a pool with TLS changes hands, and work at every stage.
 fn there_and_back() -> anyhow::Result<()> {
+    const P_521: &str = "-algorithm EC -pkeyopt ec_paramgen_curve:P-521";
     let site: Site = Site::start(&[GlusterFs; 2], Trust::SelfSigned)?;
     site.secure_management()?;
     site.serve_replicas()?;
@@ -118,6 +120,14 @@ fn there_and_back() -> anyhow::Result<()> {
     site.exchange_files()?;
     site.restart_glusterd(&[Lockstep; 2])?;
     site.run(Host::Server(0), "gluster adopt")?;
+    let unsupported: Identity = Identity::new(&site.scratch("keys"), "gluster-00", P_521)?.self_signed()?;
+    site.install(Host::Server(0), &unsupported)?;
+    site.expect(
+        Host::Server(0),
+        &format!("gluster adopt {}", BRICKS[0]),
+        "glusterfs.key: it must be RSA of",
+    )?;
+    site.install(Host::Server(0), site.identity(Host::Server(0)))?;
     for (verb, program) in [("adopt", "lockstep"), ("hand-back", "glusterfsd")] {
         for (number, brick) in BRICKS.iter().enumerate() {
             site.expect(

@@ -233,6 +233,9 @@ impl Glusterd {
                 "{missed} files wait to be healed from {brick}: wait until 'gluster volume heal {name} info' has none, or use 'force'"
             ));
         }
+        if implementation == Implementation::Lockstep && !force {
+            self.check_tls_files(volume, brick).map_err(|error| Refusal(format!("{brick}: {error}")))?;
+        }
         self.mark_if_empty(volume, brick).map_err(|error| Refusal(format!("{brick}: {error:#}")))?;
         let port = self.processes.brick(name, brick).map(|running| running.port);
         self.processes.stop_brick(name, brick);
