@@ -24,7 +24,7 @@ struct Cli {
     /// List the scenarios instead of running them
     #[arg(long)]
     list: bool,
-    /// Run only the scenarios whose name contains this
+    /// Run only the scenarios whose name contains this; commas separate alternatives
     #[arg(long, value_name = "PATTERN")]
     only: Option<String>,
     /// GlusterFS's source tree, for `gluster-tests`

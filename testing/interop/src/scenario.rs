@@ -62,7 +62,7 @@ pub struct Selection {
     pub quick: bool,
     /// List the scenarios instead of running them.
     pub list: bool,
-    /// Run only the scenarios whose name contains this text.
+    /// Run only the scenarios whose name contains one of these texts, which commas separate.
     pub only: Option<String>,
     /// GlusterFS's source tree, for the suite `gluster-tests`.
     pub source: Option<PathBuf>,
@@ -125,7 +125,10 @@ pub fn run<'a, C: 'a>(
 ) -> anyhow::Result<bool> {
     let selected = scenarios.into_iter().filter(|scenario| {
         (!selection.quick || scenario.quick)
-            && selection.only.as_ref().is_none_or(|pattern| scenario.name.contains(pattern.as_str()))
+            && selection
+                .only
+                .as_ref()
+                .is_none_or(|only| only.split(',').any(|text| scenario.name.contains(text)))
     });
     let Partition { index, count } = selection.partition;
     let selected = selected.skip(index).step_by(count);

@@ -7,7 +7,7 @@ is_clean() { look; ! bricks $1 | grep trusted.afr; }
 attach
 look
 # The original may show the stale copy's mode.
-[ $client = Original ] || [ $(stat -c %a metadata) = 600 ]
+[ $client = GlusterFs ] || [ $(stat -c %a metadata) = 600 ]
 detach
 bricks
 for step in data:data metadata:metadata entry:d; do

@@ -9,7 +9,7 @@ readers() { # [MAKER]
     detach
 }
 hashed=$(readers)
-[ $hashed = $(readers Original) ]
+[ $hashed = $(readers GlusterFs) ]
 [[ $hashed = *[12]* ]]
 for option in "read-hash-mode 0" "read-hash-mode 3" "read-subvolume v-client-2" "read-subvolume-index 1"; do
     volume set v cluster.$option

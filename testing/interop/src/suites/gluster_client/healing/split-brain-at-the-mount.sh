@@ -7,11 +7,11 @@ without 0 'echo other >data; chmod 750 mode; echo 2 | tee d/gfid d/two >/dev/nul
 times=$(getfattr --only-values -n trusted.glusterfs.mdata /srv/b0/data | base64 -w0)
 setfattr -n trusted.glusterfs.mdata -v 0s$times /srv/b1/data
 # The kernel checks permissions first, and the original gives it the attributes of such a file only with a lookup.
-[ $client = Ours ] || attributes_s=60
+[ $client = Lockstep ] || attributes_s=60
 attach
 for f in data mode d/gfid d/type; do
     try "read('$f')" "append('$f')" "os.chmod('$f', 0o600)" "os.setxattr('$f', 'user.a', b'1')"
-    [ $client = Original ] || grep -q "\"/$f\" is in .*split-brain" /var/log/glusterfs/mnt-v.log
+    [ $client = GlusterFs ] || grep -q "\"/$f\" is in .*split-brain" /var/log/glusterfs/mnt-v.log
 done
 try "os.truncate('data', 0)" "read('d/one')" "read('d/two')" "sorted(os.listdir('d'))"
 for f in data mode fine d; do try "os.getxattr('$f', 'replica.split-brain-status').rstrip(bytes(1))"; done
@@ -25,7 +25,7 @@ for choice in v-client-1 v-client-0; do
     put mode choice $choice
     try "oct(os.stat('mode').st_mode)"
 done
-if [ $client = Original ]; then
+if [ $client = GlusterFs ]; then
     # Without these it accepts heal-finalize and does nothing.
     detach
     volume set v cluster.data-self-heal on cluster.metadata-self-heal on
@@ -38,7 +38,7 @@ put fine heal-finalize v-client-1
 try "read('data')" "read('mode')" "oct(os.stat('mode').st_mode)"
 [ "$(cat data /srv/b1/data; stat -c %a /srv/b0/mode)" = $'first\nfirst\n750' ]
 bricks data mode d/gfid d/type
-if [ $client = Ours ]; then
+if [ $client = Lockstep ]; then
     # The original has no command for a type split brain.
     volume heal v split-brain source-brick $host:/srv/b0 /d/type
     [ "$(cat d/type /srv/b1/d/type)" = $'1\n1' ]

@@ -1,14 +1,17 @@
 # Helpers for the healing scripts. They run on one server, which has all bricks of the volume v.
-# $1: the program `lockstep`. $2: the servers' implementation. $3: that of the client and healers. Both are Original or Ours.
+# $1: the program `lockstep`. $2: the servers' implementation. $3: that of the client and healers. Both are GlusterFs or Lockstep.
 set -eEu
 trap 'echo "failed: $BASH_COMMAND" >&2; tail -n 12 /var/log/glusterfs/{glustershd,mnt-v}.log >&2' ERR
 lockstep=$1 servers=$2 client=$3 host=gluster-00-servers
+for word in "$servers" "$client"; do
+    [ "$word" = GlusterFs ] || [ "$word" = Lockstep ] || { echo "unknown implementation: $word" >&2; exit 2; }
+done
 mkdir /mnt/v
 cd /
 
-if [ $client = Ours ]; then
+if [ $client = Lockstep ]; then
     # The original's `gluster` runs our glfsheal in place of its own, and ours cannot fall back on that.
-    printf '#!/bin/sh\n[ %s = Original ] && exec %s glfsheal "$@"\n' $servers "$lockstep" >/mnt/glfsheal
+    printf '#!/bin/sh\n[ %s = GlusterFs ] && exec %s glfsheal "$@"\n' $servers "$lockstep" >/mnt/glfsheal
     chmod +x /mnt/glfsheal
     mount --bind /mnt/glfsheal $(ls /usr/lib/*/glusterfs/glfsheal /usr/libexec/glusterfs/glfsheal 2>/dev/null | head -1)
 fi
@@ -47,7 +50,7 @@ lose() { # NUMBER…: these bricks die
 }
 
 attach() { # [MAKER]: mounts the volume, and changes into it
-    if [ ${1:-$client} = Ours ]; then
+    if [ ${1:-$client} = Lockstep ]; then
         "$lockstep" mount.glusterfs $host:/v /mnt/v -o attribute-timeout=${attributes_s:-0},entry-timeout=0
     else
         glusterfs -s $host --volfile-id v --attribute-timeout=${attributes_s:-0} --entry-timeout=0 /mnt/v
@@ -64,7 +67,7 @@ is_unindexed() { ! ls -f /srv/b?/.glusterfs/indices/$1 2>/dev/null | grep -q '^[
 is_healed() { is_unindexed xattrop && is_unindexed dirty; }
 
 write() { # SCRIPT: always with the original's client, so that all healers meet the same damage
-    attach Original
+    attach GlusterFs
     eval "$1"
     await is_unindexed dirty
     detach
@@ -88,7 +91,7 @@ start_daemon() {
 stop_daemon() { if [ $servers = $client ]; then volume heal v disable; else kill $daemon; fi; }
 
 # The original's daemon may need several crawls, and waits ten minutes between them.
-nudged() { "$@" || { [ $client = Ours ] || { volume heal v; sleep 1; }; false; }; }
+nudged() { "$@" || { [ $client = Lockstep ] || { volume heal v; sleep 1; }; false; }; }
 
 bricks() { python3 "$(dirname "$0")/bricks.py" "$@"; }
 
@@ -102,7 +105,7 @@ heal() { show gluster volume heal v "$@"; }
 
 infos() {
     # The original's bricks know the paths only of what was looked up since they started.
-    attach Original
+    attach GlusterFs
     stat "$@" &>/dev/null || true
     for what in "" summary split-brain; do
         heal info $what
