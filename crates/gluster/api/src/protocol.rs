@@ -175,6 +175,14 @@ pub enum Request {
     },
     /// Makes each running brick of the volume write a statedump (`volume statedump`).
     Statedump { volume: String },
+    /// Removes locks of one file from all bricks (`volume clear-locks`).
+    ClearLocks {
+        volume: String,
+        /// The file's path in the volume.
+        path: String,
+        /// The locks as `tTYPE.kKIND`, optionally followed by a dot and a range or a name.
+        locks: String,
+    },
     /// `get-state`: writes glusterd's state to a file.
     GetState {
         /// The directory in which `gluster get-state` writes its file. The default is the runtime directory.

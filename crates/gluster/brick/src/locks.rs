@@ -4,6 +4,7 @@
 //! This module never blocks and does no I/O. A blocked request leaves a [`PendingReply`], which is returned
 //! by the operation that unblocks it.
 
+mod clear;
 mod dump;
 mod entry;
 mod owner;
@@ -306,7 +307,7 @@ mod tests {
 
     const PAUSE: Duration = Duration::from_secs(3600);
 
-    fn claim(client: u64) -> LockRequest<'static> {
+    pub(super) fn claim(client: u64) -> LockRequest<'static> {
         let client = ClientId(client);
         let owner = Owner { client, name: b"owner--A".to_vec() };
         let pending_reply = PendingReply { client, xid: 1, reply: Vec::new() };

@@ -19,6 +19,10 @@ pub const VOLUME: &[(&str, &str)] = &[
         "add bricks, or raise the replica count",
     ),
     (
+        "volume clear-locks <VOLNAME> <path> kind {blocked|granted|all}{inode [range]|entry [basename]|posix [range]}",
+        "remove locks of a file from the bricks",
+    ),
+    (
         "volume create <NEW-VOLNAME> [[replica <COUNT> [arbiter <COUNT>]]|[replica 2 thin-arbiter 1]] [disperse [<COUNT>]] \
          [disperse-data <COUNT>] [redundancy <COUNT>] [transport <tcp|rdma|tcp,rdma>] <NEW-BRICK> <TA-BRICK>... [force]",
         "create a volume",
@@ -118,7 +122,6 @@ const MISSING: &[(&str, &str)] = &[
     ("volume bitrot", "bricks do not detect bit rot"),
     ("volume geo-replication", "volumes cannot be replicated to another pool"),
     ("volume barrier", "bricks do not hold back calls for snapshots"),
-    ("volume clear-locks", "locks are released when their client disconnects"),
     ("snapshot", "volumes have no snapshots"),
     ("nfs-ganesha", "volumes are not exported by NFS"),
 ];

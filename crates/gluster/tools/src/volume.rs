@@ -35,6 +35,9 @@ pub fn command(gluster: &Cli, verb: &str, rest: &[&str]) -> Result<String, Failu
         ("log", [name, "rotate"]) => rotate_log(gluster, name, None),
         ("log", [name, "rotate", brick]) => rotate_log(gluster, name, Some(brick)),
         ("statedump", [name, about @ ..]) => statedump(gluster, name, about),
+        ("clear-locks", [name, path, about @ ..]) if (3..=4).contains(&about.len()) => {
+            clear_locks(gluster, name, path, about)
+        }
         ("create", [name, rest @ ..]) => create(gluster, name, rest),
         ("start", [name]) => start(gluster, name, false),
         ("start", [name, "force"]) => start(gluster, name, true),
@@ -150,6 +153,25 @@ fn statedump(gluster: &Cli, name: &str, about: &[&str]) -> Result<String, Failur
         refused: None,
     };
     execute_and_format(gluster, &Request::Statedump { volume: name.to_owned() }, &words)
+}
+
+fn clear_locks(gluster: &Cli, name: &str, path: &str, about: &[&str]) -> Result<String, Failure> {
+    let [
+        "kind",
+        kind @ ("blocked" | "granted" | "all"),
+        lock_type @ ("inode" | "entry" | "posix"),
+        only @ ..,
+    ] = about
+    else {
+        println!("Error parsing options");
+        return Err(usage_error());
+    };
+    let locks: String =
+        only.iter().fold(format!("t{lock_type}.k{kind}"), |locks, only| format!("{locks}.{only}"));
+    match gluster.execute(&Request::ClearLocks { volume: name.to_owned(), path: path.to_owned(), locks })? {
+        Ok(summary) => Ok(format!("Volume clear-locks successful\n{}\n", summary.unwrap_or_default())),
+        Err(refusal) => Err(Failure::Refused(format!("Volume clear-locks unsuccessful\n{refusal}"))),
+    }
 }
 
 /// Splits off a trailing `force`.

@@ -147,6 +147,7 @@ const BRICKS: &[Scenario<GlusterContext>] = &[
     scenario("a-dispersed-pool-taken-over-and-handed-back", false, |_| {
         takeover::there_and_back("disperse 4 redundancy 1")
     }),
+    scenario("multiplexed-bricks-taken-over", false, |_| takeover::multiplexed()),
     scenario("needed-fragments-stay", false, |_| management::needed_fragments_stay()),
     scenario("server-quorum", false, |_| management::server_quorum(Implementation::Lockstep)),
     scenario("server-quorum-of-the-original", false, |_| {

@@ -108,8 +108,24 @@ impl<L: Lock> Queue<L> {
 
     /// Drops the selected locks, granted or blocked, and returns the replies that this unblocks.
     pub fn remove(&mut self, is_selected: impl Fn(&L) -> bool) -> Vec<PendingReply> {
+        self.cancel(&is_selected);
+        self.release_all(is_selected)
+    }
+
+    /// Removes the selected blocked requests, and returns their pending replies. The requests behind them
+    /// are granted by the next [`Self::release_all`].
+    pub fn cancel(&mut self, is_selected: impl Fn(&L) -> bool) -> Vec<PendingReply> {
+        let mut cancelled: Vec<PendingReply> = Vec::new();
+        self.waiting.retain(|(lock, reply)| {
+            cancelled.extend(is_selected(lock).then(|| reply.clone()));
+            !is_selected(lock)
+        });
+        cancelled
+    }
+
+    /// Drops the selected granted locks, and returns the replies that this unblocks.
+    pub fn release_all(&mut self, is_selected: impl Fn(&L) -> bool) -> Vec<PendingReply> {
         self.held.retain(|held| !is_selected(&held.lock));
-        self.waiting.retain(|(lock, _)| !is_selected(lock));
         self.grant_blocked()
     }
 

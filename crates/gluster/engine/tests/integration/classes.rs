@@ -128,7 +128,7 @@ fn setting_something_unsupported_is_refused_by_name() {
         ("locks.mandatory-locking", "forced"),
         ("nfs.disable", "off"),
         ("config.transport", "tcp,rdma"),
-        ("cluster.brick-multiplex", "on"),
+        ("cluster.enable-shared-storage", "enable"),
         ("user.smb", "enable"),
     ] {
         let refusal = check_set(&[("cluster.eager-lock", "on"), (key, value)]).expect_err(key);

@@ -27,6 +27,8 @@ enum BrickOpError {
     UnknownTopOp,
     #[error("cannot write the file for the throughput test")]
     ThroughputTest,
+    #[error("Invalid argument")]
+    InvalidLocks,
 }
 
 impl BrickOpError {
@@ -34,16 +36,17 @@ impl BrickOpError {
         match self {
             Self::UnknownBrick | Self::Offline => Errno::NOENT,
             Self::UnsupportedStatus => Errno::OPNOTSUPP,
-            Self::UnknownTopOp => Errno::INVAL,
+            Self::UnknownTopOp | Self::InvalidLocks => Errno::INVAL,
             Self::ThroughputTest => Errno::IO,
         }
     }
 }
 
 impl BrickService {
-    /// Handles a brick op: detaches a brick, or reports its clients or its statistics.
+    /// Handles a brick op: detaches a brick, clears locks, or reports its clients or its statistics.
     pub(super) fn serve_brick_op(&self, procedure: u32, mut from: Reader<'_>) -> Outcome {
-        let Some(operation @ (Brick::Terminate | Brick::XlatorInfo | Brick::Status)) = Brick::of(procedure)
+        let Some(operation @ (Brick::Terminate | Brick::XlatorInfo | Brick::XlatorOp | Brick::Status)) =
+            Brick::of(procedure)
         else {
             return Outcome::Rejected(AcceptError::Procedure);
         };
@@ -63,6 +66,7 @@ impl BrickService {
                 match (input.number("cmd"), self.bricks[number].brick()) {
                     (_, None) => Err(BrickOpError::Offline),
                     (_, Some(brick)) if operation == Brick::XlatorInfo => statistics(&brick, &input),
+                    (_, Some(brick)) if operation == Brick::XlatorOp => self.clear_locks(&brick, &input),
                     (Some(what), _) if what & STATUS_CLIENTS != 0 => Ok(self.clients(number)),
                     _ => Err(BrickOpError::UnsupportedStatus),
                 }
@@ -78,6 +82,22 @@ impl BrickService {
             },
         };
         Outcome::Reply(encode(&reply), Vec::new())
+    }
+
+    /// Answers `volume clear-locks`. The keys are Lockstep's own: GlusterFS's `glusterd` mounts the volume for it.
+    fn clear_locks(
+        &self,
+        brick: &gluster_brick::Brick,
+        input: &Dict<'_>,
+    ) -> Result<Dict<'static>, BrickOpError> {
+        let text = |key: &str| str::from_utf8(input.text(key)?).ok();
+        let clear = || {
+            let gfid = uuid::Uuid::try_parse(text("gfid")?).ok()?;
+            brick.clear_locks(gfid.as_bytes(), text("locks")?, text("name")?).ok()
+        };
+        let (summary, unblocked) = clear().ok_or(BrickOpError::InvalidLocks)?;
+        self.send_unblocked(unblocked);
+        Ok(Dict::from_iter([(&b"lk-summary"[..], Value::text(summary))]))
     }
 
     /// Lists a brick's clients with the keys of upstream's `server_priv_to_dict`.

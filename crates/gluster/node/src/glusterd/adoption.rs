@@ -138,6 +138,12 @@ impl Glusterd {
     /// If some servers have not written their stores. The message names them.
     pub fn hand_back(&self) -> Result<(), Refusal> {
         if !self.pool().is_handed_back {
+            let servers: Vec<_> = self.pool().peers.iter().map(|peer| peer.id).collect();
+            for (_, reply) in self.request_all(servers.into_iter(), |_| PeerRequest::CheckHandBack) {
+                if let Ok(PeerReply::Refused(refusal)) = reply {
+                    return Err(refusal);
+                }
+            }
             self.consensus().propose(Change::HandBack)?;
         }
         let pool = self.pool();
@@ -237,8 +243,16 @@ impl Glusterd {
             self.check_tls_files(volume, brick).map_err(|error| Refusal(format!("{brick}: {error}")))?;
         }
         self.mark_if_empty(volume, brick).map_err(|error| Refusal(format!("{brick}: {error:#}")))?;
-        let port = self.processes.brick(name, brick).map(|running| running.port);
+        // A shared process keeps its port for its other bricks.
+        let port = self
+            .processes
+            .brick(name, brick)
+            .filter(|running| !running.is_shared)
+            .map(|running| running.port);
         self.processes.stop_brick(name, brick);
+        if self.processes.brick(name, brick).is_some() {
+            return Refusal::new(format!("{brick} does not stop: see the log of glusterd"));
+        }
         let started = self.start_brick(volume, brick, implementation, port);
         started.or_else(|error| {
             tracing::error!("brick {brick} cannot be started: {error}");

@@ -42,7 +42,8 @@ pub fn heal(socket: &Path, volume: &Volume, sets: &[u32], op: HealOp) -> io::Res
 /// # Errors
 /// If the brick does not reply, or rejects the request.
 pub fn clients(socket: &Path, brick: &str) -> io::Result<Vec<ClientStatus>> {
-    let input = Dict::from_iter([(&b"cmd"[..], Value::Int(STATUS_CLIENTS))]);
+    let input =
+        Dict::from_iter([(&b"cmd"[..], Value::Int(STATUS_CLIENTS)), (b"brick-name", Value::text(brick))]);
     let output = call(socket, Brick::Status, brick, &input)?;
     let output = Dict::deserialize(&output).map_err(protocol_error)?;
     let count = output.number("clientcount").unwrap_or_default();
@@ -57,6 +58,26 @@ pub fn clients(socket: &Path, brick: &str) -> io::Result<Vec<ClientStatus>> {
         }
     };
     Ok((0..count.min(output.pairs.len() as i64)).map(client).collect())
+}
+
+/// Makes the process at `socket`, which serves several bricks, stop serving one.
+///
+/// # Errors
+/// If the process does not reply, or rejects the request.
+pub fn detach(socket: &Path, brick: &str) -> io::Result<()> {
+    call(socket, Brick::Terminate, brick, &Dict::default()).map(drop)
+}
+
+/// Makes the Lockstep brick at `socket` clear the `locks` of an inode. Returns its summary.
+///
+/// # Errors
+/// If the brick does not reply, or rejects the request.
+pub fn clear_locks(socket: &Path, brick: &BrickSpec, gfid: uuid::Uuid, locks: &str) -> io::Result<String> {
+    let pairs = [("gfid", gfid.to_string()), ("locks", locks.to_owned()), ("name", format!("{brick}/"))];
+    let input = Dict::from_iter(pairs.map(|(key, value)| (key.as_bytes(), Value::text(value))));
+    let output: Vec<u8> = call(socket, Brick::XlatorOp, &brick.path, &input)?;
+    let output = Dict::deserialize(&output).map_err(protocol_error)?;
+    Ok(String::from_utf8_lossy(output.text("lk-summary").unwrap_or_default()).into_owned())
 }
 
 /// Queries the statistics of the brick whose process listens at `socket`.

@@ -42,6 +42,7 @@ impl Glusterd {
 
     fn execute(&self, request: Request, loss: DataLoss) -> Result<Response, Refusal> {
         let pool = self.pool();
+        self.check_server_quorum(&pool, &request)?;
         self.check_no_rebalance(&pool, &request)?;
         super::holding::check_not_held(&pool, &request)?;
         match request {
@@ -105,6 +106,9 @@ impl Glusterd {
             Request::RotateLogs { volume, brick } => {
                 let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
                 self.signal(&pool, &volume, brick.as_ref(), BrickSignal::NewLog(now.as_secs()))?;
+            }
+            Request::ClearLocks { volume, path, locks } => {
+                return Ok(Response::Done { remark: Some(self.clear_locks(&pool, &volume, &path, &locks)?) });
             }
             Request::Statedump { volume } => self.signal(&pool, &volume, None, BrickSignal::Statedump)?,
             Request::AddBricks { volume, replicas, has_arbiter, bricks, force } => {

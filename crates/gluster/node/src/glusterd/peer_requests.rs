@@ -41,7 +41,7 @@ impl Glusterd {
             .map(|brick| {
                 let running = self.processes.brick(name, brick);
                 let clients = if in_depth && running.is_some() {
-                    let socket = self.settings.brick_socket(name, brick);
+                    let socket = self.processes.brick_socket(name, brick);
                     brick_ops::clients(&socket, &brick.path).unwrap_or_else(|error| {
                         tracing::warn!(
                             "cannot query brick {brick} for its client list at {}: {error}",
@@ -130,6 +130,10 @@ impl Glusterd {
                 self.local_dirty_inodes(&volume, &path, after)
             }
             PeerRequest::Fragments { volume, path, gfids } => self.local_fragments(&volume, &path, &gfids),
+            PeerRequest::ClearLocks { volume, brick, path, locks } => self
+                .clear_local_locks(&volume, &brick, &path, &locks)
+                .map_or_else(PeerReply::Refused, PeerReply::Cleared),
+            PeerRequest::CheckHandBack => done(self.check_multiplexing_for_hand_back()),
             PeerRequest::FenceBrick { volume, path } => done(self.set_fence(&volume, &path, true)),
             PeerRequest::ResumeBrick { volume, path } => done(self.set_fence(&volume, &path, false)),
             PeerRequest::Log => self.consensus().copy_log().map_or_else(

@@ -206,6 +206,10 @@ pub enum PeerRequest {
     DirtyInodes { volume: String, path: String, after: Uuid },
     /// Reads the versions of inodes from the disk of a brick of a dispersed volume.
     Fragments { volume: String, path: String, gfids: Vec<Uuid> },
+    /// Makes the brick with the path `brick` clear locks of the volume's file `path`.
+    ClearLocks { volume: String, brick: String, path: String, locks: String },
+    /// Checks that GlusterFS's `glusterd` would recognize the server's running bricks.
+    CheckHandBack,
     /// Requests a copy of the Raft log, for a server that has lost its own.
     Log,
     /// Restarts a brick with Lockstep's or with upstream GlusterFS's brick daemon, as `implementation` says.
@@ -235,6 +239,8 @@ pub enum PeerReply {
     Bricks(Vec<String>),
     /// The reply to `InspectBrick`: the heal state that was read from the brick's disk.
     Inspection(Inspection),
+    /// The reply to `ClearLocks`: the brick's summary, if it runs and has the file.
+    Cleared(Option<String>),
     /// The reply to `DirtyInodes`.
     Inodes(std::collections::BTreeSet<Uuid>),
     /// The reply to `Fragments`, with the paths of the first few inodes.

@@ -5,6 +5,7 @@ use std::fs::{self, File};
 use std::io;
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -15,6 +16,7 @@ use rustix::process::{Pid, Signal};
 use uuid::Uuid;
 
 use super::detached::{find_process, reap, spawn_detached, terminate};
+use super::multiplexing;
 use super::settings::{Settings, brick_volfile_id};
 
 /// How long a brick may take to start listening.
@@ -35,6 +37,9 @@ pub struct BrickProcess {
     pub pid: u32,
     /// The TCP port on which the brick listens.
     pub port: u16,
+    pub implementation: Implementation,
+    /// The process is GlusterFS's, and can serve other bricks too (`cluster.brick-multiplex`).
+    pub is_shared: bool,
 }
 
 /// Manages this server's brick processes and self-heal daemons. All its state is in pid files.
@@ -62,9 +67,32 @@ impl Processes {
 
     /// Finds a brick's running process, whether Lockstep's or GlusterFS's.
     pub fn brick(&self, volume: &str, brick: &Brick) -> Option<BrickProcess> {
+        let (pid, arguments) = self.find_brick(volume, brick)?;
+        let has = |word: &str| arguments.iter().any(|argument| argument == word);
+        let implementation =
+            if has("--listen") { Implementation::Lockstep } else { Implementation::GlusterFs };
+        Some(BrickProcess {
+            pid,
+            port: port(&arguments)?,
+            implementation,
+            is_shared: has(multiplexing::FLAG),
+        })
+    }
+
+    fn find_brick(&self, volume: &str, brick: &Brick) -> Option<(u32, Vec<String>)> {
         let pid_file = self.settings.brick_pid(volume, brick);
-        let (pid, arguments) = find_process(&pid_file, &brick_volfile_id(volume, brick))?;
-        Some(BrickProcess { pid, port: port(&arguments)? })
+        match find_process(&pid_file, multiplexing::FLAG) {
+            Some(shared) => multiplexing::serves(shared.0, &brick.path).then_some(shared),
+            None => find_process(&pid_file, &brick_volfile_id(volume, brick)),
+        }
+    }
+
+    /// The socket at which a brick takes management requests. That of a shared process is named after its
+    /// first brick.
+    pub fn brick_socket(&self, volume: &str, brick: &Brick) -> PathBuf {
+        let arguments: Vec<String> = self.find_brick(volume, brick).unwrap_or_default().1;
+        let named = arguments.iter().skip_while(|word| *word != "-S").nth(1);
+        named.map_or_else(|| self.settings.brick_socket(volume, brick), PathBuf::from)
     }
 
     /// Starts a brick whose volfile exists, and waits until it listens on `port` or on a free port.
@@ -90,7 +118,7 @@ impl Processes {
             Implementation::Lockstep => self.lockstep_brick_command(volume, brick, address),
             Implementation::GlusterFs => self.glusterfs_brick_command(volume, brick, port)?,
         };
-        command.arg("-l").arg(&log_path).arg("-S").arg(self.settings.brick_socket(volume, brick));
+        command.arg("-l").arg(&log_path).arg("-S").arg(self.own_socket(volume, brick));
         command.current_dir("/").stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
         let mut child = spawn_detached(&mut command)?;
         let pid = child.id();
@@ -111,7 +139,14 @@ impl Processes {
         }
         fs::write(&pid_file, format!("{pid}\n"))?;
         reap(child, format!("brick {brick}"));
-        Ok(BrickProcess { pid, port })
+        Ok(BrickProcess { pid, port, implementation, is_shared: false })
+    }
+
+    /// The socket for a new process of a brick. If a shared process was started for that brick, it still needs
+    /// the usual one.
+    fn own_socket(&self, volume: &str, brick: &Brick) -> PathBuf {
+        let usual: PathBuf = self.settings.brick_socket(volume, brick);
+        if UnixStream::connect(&usual).is_ok() { usual.with_extension("own.socket") } else { usual }
     }
 
     fn lockstep_brick_command(&self, volume: &str, brick: &Brick, address: SocketAddr) -> Command {
@@ -163,11 +198,21 @@ impl Processes {
 
     /// Stops a brick's process if it is running, and removes its pid file and socket.
     pub fn stop_brick(&self, volume: &str, brick: &Brick) {
-        if let Some(running) = self.brick(volume, brick) {
-            terminate(running.pid);
+        match self.brick(volume, brick) {
+            Some(running) if running.is_shared => {
+                if !multiplexing::detach(running.pid, &self.brick_socket(volume, brick), &brick.path) {
+                    return;
+                }
+            }
+            running => {
+                let socket: PathBuf = self.brick_socket(volume, brick);
+                running.into_iter().for_each(|running| terminate(running.pid));
+                if UnixStream::connect(&socket).is_err() {
+                    let _ = fs::remove_file(socket);
+                }
+            }
         }
         let _ = fs::remove_file(self.settings.brick_pid(volume, brick));
-        let _ = fs::remove_file(self.settings.brick_socket(volume, brick));
     }
 
     /// A command that runs this executable as `lockstep NAME`, for programs that have no symbolic link of

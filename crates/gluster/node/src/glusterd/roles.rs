@@ -48,6 +48,7 @@ pub fn required(request: &Request) -> Role {
         | ReplaceBrick { .. }
         | ResetBrick { .. }
         | Sync { .. }
+        | ClearLocks { .. }
         | AcceptingLoss(_)
         | CommitBrick { .. } => Role::Admin,
     }

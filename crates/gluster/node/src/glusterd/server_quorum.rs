@@ -9,8 +9,10 @@ use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use gluster_api::{Brick, Implementation, Volume, VolumeState};
+use gluster_api::rebalance::RemovalStep;
+use gluster_api::{Brick, Implementation, Refusal, Request, Volume, VolumeState};
 use gluster_conf::findings::Component;
+use gluster_conf::options;
 use gluster_engine::pool::{Peer, Pool};
 use uuid::Uuid;
 
@@ -106,7 +108,41 @@ pub fn run(glusterd: &Glusterd) {
     }
 }
 
+/// The volume that a request changes, unless the request may be the way to regain server quorum.
+fn changed_volume(request: &Request) -> Option<&str> {
+    let is_about_quorum =
+        |key: &str| options::key(key).is_ok_and(|key| key.starts_with("cluster.server-quorum-"));
+    match request {
+        Request::Set { options, .. } if options.iter().all(|(key, _)| is_about_quorum(key)) => None,
+        Request::Reset { key: Some(key), .. } if is_about_quorum(key) => None,
+        Request::RemoveBricks { step: RemovalStep::Status, .. } => None,
+        Request::Set { volume, .. }
+        | Request::Reset { volume, .. }
+        | Request::Start { volume, .. }
+        | Request::Stop { volume, .. }
+        | Request::Delete { volume }
+        | Request::AddBricks { volume, .. }
+        | Request::RemoveBricks { volume, .. }
+        | Request::ReplaceBrick { volume, .. }
+        | Request::ResetBrick { volume, .. }
+        | Request::CommitBrick { volume, .. }
+        | Request::StartRebalance { volume, .. }
+        | Request::SetHealing { volume, .. }
+        | Request::Profile { volume, .. } => Some(volume),
+        _ => None,
+    }
+}
+
 impl Glusterd {
+    /// Refuses to change a volume that needs server quorum while this server lacks it.
+    pub(super) fn check_server_quorum(&self, pool: &Pool, request: &Request) -> Result<(), Refusal> {
+        let volume: Option<&Volume> = changed_volume(request).and_then(|name| pool.volume(name).ok());
+        if volume.is_some_and(Volume::wants_server_quorum) && !self.has_server_quorum(pool) {
+            return Refusal::new("Quorum not met. Volume operation not allowed.");
+        }
+        Ok(())
+    }
+
     /// Whether enough servers accept a connection. Blocks for the slowest of them.
     pub(super) fn has_server_quorum(&self, pool: &Pool) -> bool {
         let accepts = |address: IpAddr| {

@@ -53,7 +53,7 @@ impl Glusterd {
         let pool = self.pool();
         let own = pool.volume(name)?.bricks.iter().filter(|brick| brick.server == self.id);
         let collected = own.filter(|brick| self.processes.brick(name, brick).is_some()).filter_map(|brick| {
-            let socket = self.settings.brick_socket(name, brick);
+            let socket = self.processes.brick_socket(name, brick);
             brick_ops::statistics(&socket, brick.into(), query)
                 .inspect_err(|error| {
                     tracing::warn!(

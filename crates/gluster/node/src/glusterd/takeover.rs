@@ -3,8 +3,8 @@
 use std::fs;
 use std::path::Path;
 
-use anyhow::{Context, bail, ensure};
-use gluster_conf::options::{OP_VERSION_11, boolean};
+use anyhow::{Context, ensure};
+use gluster_conf::options::OP_VERSION_11;
 use gluster_engine::pool::{Peer, Pool};
 use gluster_engine::store;
 use gluster_format::store::StoreFile;
@@ -38,7 +38,7 @@ pub fn identity(settings: &Settings) -> anyhow::Result<Uuid> {
 /// nothing.
 ///
 /// # Errors
-/// If the store cannot be read, or uses brick multiplexing, with which running bricks cannot be told apart.
+/// If the store cannot be read.
 pub fn pool(settings: &Settings, id: Uuid) -> anyhow::Result<Option<Pool>> {
     let files = |directory: &Path| -> Vec<_> {
         let entries = fs::read_dir(directory).into_iter().flatten().flatten();
@@ -64,12 +64,6 @@ pub fn pool(settings: &Settings, id: Uuid) -> anyhow::Result<Option<Pool>> {
     let (options, options_version) = store::read_options(&file);
     if volumes.is_empty() && peers.len() == 1 && options.is_empty() {
         return Ok(None);
-    }
-    if options.iter().any(|(key, value)| key == "cluster.brick-multiplex" && boolean(value) == Some(true)) {
-        bail!(
-            "{}: cluster.brick-multiplex is unsupported: switch it off with GlusterFS's glusterd, and restart the volumes",
-            path.display()
-        );
     }
     let op_version: Option<u32> = op_version(settings)?;
     Ok(Some(Pool { peers, volumes, options, options_version, is_handed_back: false, op_version }))

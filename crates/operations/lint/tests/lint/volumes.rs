@@ -21,7 +21,7 @@ fn each_unsupported_setting_is_noted_once() {
     for (path, text) in [
         ("var/lib/glusterd/vols/a/info", info),
         ("var/lib/glusterd/vols/b/info", "type=2\nthin_arbiter_count=1\n"),
-        ("var/lib/glusterd/options", "cluster.brick-multiplex=on\n"),
+        ("var/lib/glusterd/options", "cluster.enable-shared-storage=on\n"),
         ("var/lib/glusterd/secure-access", ""),
         ("var/lib/glusterd/hooks/1/start/post/S30samba-start.sh", ""),
         ("var/lib/glusterd/hooks/1/start/post/S40backup.sh", ""),
@@ -33,7 +33,7 @@ fn each_unsupported_setting_is_noted_once() {
         root.write(path, text);
     }
     let expected = [
-        "cluster.brick-multiplex=on",
+        "cluster.enable-shared-storage=on",
         "hooks/1/start/post/S40backup.sh",
         "mountbroker-root=/m",
         "volume a: network.compression=on",

@@ -126,3 +126,55 @@ fn volume_info(pool: &Pool, server: usize) -> anyhow::Result<String> {
         ),
     )
 }
+
+/// Takes over a server whose bricks share one process. Each must leave it without disturbing the others.
+pub fn multiplexed() -> anyhow::Result<()> {
+    const NAMES: [&str; 3] = ["a", "b", "c"];
+    let pool = Pool::start(&[Implementation::GlusterFs])?;
+    let volume = |words: &str| pool.run(0, &format!("gluster --mode=script volume {words}"));
+    let brick = |name: &str| format!("gluster-00-servers:/srv/{name}");
+    let pid = |name: &str| volume(&format!("status {name} | awk '/^Brick.* Y / {{ print $NF }}'"));
+    let write = |name: &str| {
+        pool.wait_for(0, &format!("mkdir -p /mnt/{name}; mountpoint -q /mnt/{name} || mount -t glusterfs localhost:/{name} /mnt/{name}; date > /mnt/{name}/f && cmp /mnt/{name}/f /srv/{name}/f"))
+    };
+    volume("set all cluster.brick-multiplex on")?;
+    for name in NAMES {
+        volume(&format!("create {name} {}", brick(name)))?;
+        volume(&format!("start {name}"))?;
+        write(name)?;
+    }
+    let shared: String = pid("a")?;
+    let expect_shared = |names: &[&str]| {
+        for name in NAMES {
+            ensure!((pid(name)? == shared) == names.contains(&name), "{name} runs in process {}", pid(name)?);
+        }
+        names.iter().try_for_each(|name| write(name))
+    };
+    expect_shared(&NAMES)?;
+    pool.stop_glusterd(0)?;
+    pool.start_glusterd(0, Implementation::Lockstep)?;
+    pool.run(0, "gluster adopt && gluster hand-back && gluster adopt")?;
+    expect_shared(&NAMES)?;
+
+    volume("stop b")?;
+    expect_shared(&["a", "c"])?;
+    volume("start b")?;
+    pool.run(0, &format!("gluster adopt {} force", brick("a")))?;
+    expect_shared(&["c"])?;
+    volume("status c clients | grep 'Clients connected : [1-9]'")?;
+    NAMES.into_iter().try_for_each(write)?;
+
+    pool.run(0, "! gluster hand-back")?;
+    volume("set all cluster.brick-multiplex off")?;
+    pool.run(0, "! gluster hand-back")?;
+    pool.run(0, &format!("gluster hand-back {} force", brick("c")))?;
+    pool.wait_for(0, &format!("! grep -qs brick-mux /proc/{}/cmdline", shared.trim()))?;
+    pool.run(0, &format!("gluster hand-back {} force && gluster hand-back", brick("a")))?;
+    let pids = || NAMES.into_iter().map(pid).collect::<anyhow::Result<Vec<String>>>();
+    let before: Vec<String> = pids()?;
+    pool.stop_glusterd(0)?;
+    pool.start_glusterd(0, Implementation::GlusterFs)?;
+    pool.wait_for(0, "[ $(gluster volume status | grep -c '^Brick.* Y ') = 3 ]")?;
+    ensure!(pids()? == before, "GlusterFS has started other processes");
+    NAMES.into_iter().try_for_each(write)
+}
