@@ -10,7 +10,7 @@ mod options;
 mod pool;
 pub(super) mod posix;
 mod takeover;
-pub(super) mod version;
+pub mod version;
 pub(super) mod volume;
 
 use std::fs;
