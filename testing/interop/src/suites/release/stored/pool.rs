@@ -141,6 +141,10 @@ fn check_unsupported(site: &Site) {
 
     for (volume, option) in UNSUPPORTED {
         a.run(&format!("gluster volume reset {volume} {option}"));
+        if volume == "tls" {
+            // A brick that failed to start is not held, so nothing restarts it.
+            a.run("gluster volume start tls force");
+        }
         assert_served(volume);
     }
     a.wait("lockstep status");
