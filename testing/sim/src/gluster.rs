@@ -15,6 +15,7 @@ mod mount;
 mod replicas;
 mod runner;
 mod shape;
+mod shards;
 mod trace;
 mod transport;
 mod workload;

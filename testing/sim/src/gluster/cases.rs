@@ -20,6 +20,7 @@
 mod distribution;
 mod migrating_xattrs;
 mod replication;
+mod sharding;
 
 use std::ops::Range;
 
@@ -47,6 +48,8 @@ fn volume(subvolumes: usize, replication: Replication) -> Shape {
         faults: Vec::new(),
         outage: 2 * MS,
         heals_early: false,
+        shard_bytes: None,
+        shards_late: false,
         ..Shape::new(0)
     }
 }

@@ -17,9 +17,9 @@ impl Runner {
     pub fn check_at_rest(&mut self) {
         self.heal_marked();
         self.heal_unmarked();
-        if self.shape.rebalance.is_some() {
-            self.finish_rebalance();
-        }
+        let has_shrunk: bool = self.shape.rebalance.is_some()
+            && self.finish_rebalance()
+            && self.shape.rebalance == Some(Rebalance::RemoveBrick);
         // One reader has taken part in the workload and has warm caches; the other has never looked up a
         // name.
         let [first, second] = [0, self.shape.healer()].map(|client| {
@@ -47,11 +47,13 @@ impl Runner {
                 "#{survivor} was never removed and has no name"
             );
         }
+        drop(world);
+        self.check_no_shard_leaked(self.shape.bricks() - usize::from(has_shrunk) * self.shape.replicas());
     }
 
     /// Resumes the simulated rebalance, which must succeed. Any decommissioned subvolume is then removed, and
-    /// no file may be missing afterwards.
-    fn finish_rebalance(&mut self) {
+    /// no file may be missing afterwards. Returns whether the volume has its final topology.
+    fn finish_rebalance(&mut self) -> bool {
         let world = self.world.lock();
         let may_commit: bool = self.shape.rebalance == Some(Rebalance::RemoveBrick)
             && world.is_rebalanced
@@ -59,11 +61,13 @@ impl Runner {
         drop(world);
         // An administrator would commit now. Another run would hide what the first one missed.
         if may_commit {
-            return self.remount(Phase::After);
+            self.remount(Phase::After);
+            return true;
         }
         let failures = self.run_job(self.shape.rebalancer(), "the rebalance", rebalance);
         if failures == Ok(0) {
-            return self.remount(Phase::After);
+            self.remount(Phase::After);
+            return true;
         }
         // Rebalance leaves duplicate names and split-brains to the administrator.
         let world = self.world.lock();
@@ -71,9 +75,10 @@ impl Runner {
             failures.is_ok() && (world.history.may_have_doubles() || !world.unhealed().is_empty()),
             "the rebalance ends with {failures:?}"
         );
+        false
     }
 
-    fn crawl(&mut self, brick: usize, is_full: bool) {
+    pub fn crawl(&mut self, brick: usize, is_full: bool) {
         let place = BrickPosition {
             subvolume: brick / self.shape.replicas(),
             replica: brick % self.shape.replicas(),
@@ -125,7 +130,10 @@ impl Runner {
             let (mut differences, unhealed) = (world.differences(), world.unhealed());
             differences.retain(|(key, _)| !unhealed.contains(&key.inode()));
             for (key, values) in &differences {
-                let is_data = matches!(key, Key::Block(..) | Key::Covers(..));
+                // A sharded file's size is metadata.
+                let is_data = matches!(key, Key::Block(..))
+                    || matches!(key, Key::Covers(..)) && !world.history.has_failed_write(*key)
+                    || matches!(key, Key::Covers(..)) && self.shape.shard_bytes.is_none();
                 assert!(
                     !is_data || world.history.is_exposed(*key),
                     "replicas differ unmarked: {key:?} is {values:?}"

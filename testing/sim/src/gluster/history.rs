@@ -221,15 +221,16 @@ impl History {
     }
 
     /// Records a successful fsync that started at `begun`. It makes the file's earlier writes and its
-    /// creation durable.
-    pub fn synced(&mut self, file: Id, begun: u64) {
+    /// creation durable. With `only_by`, that applies only to the writes of this client.
+    pub fn synced(&mut self, file: Id, begun: u64, only_by: Option<usize>) {
         for operation in self
             .operations
             .iter_mut()
             .filter(|operation| operation.span.end < begun && operation.is_certain())
         {
-            operation.is_durable |=
-                operation.id == file || operation.writes.iter().any(|(key, _)| key.is_data_of(file));
+            operation.is_durable |= operation.id == file
+                || only_by.is_none_or(|client| client == operation.client)
+                    && operation.writes.iter().any(|(key, _)| key.is_data_of(file));
         }
     }
 

@@ -7,7 +7,7 @@ use std::pin::pin;
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
-use gluster_client::{Errno, Graph, Handle, Inode, Transport, Volume};
+use gluster_client::{Errno, FileSystem, Graph, Handle, Inode, Spawner, Transport, Volume};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
@@ -50,7 +50,7 @@ impl Found {
 
 pub struct Mount {
     transport: SimTransport,
-    pub volume: Arc<Volume>,
+    pub volume: FileSystem,
     pub caller: Caller<'static>,
     /// References that keep a simulated client's inodes, and the state cached in them, alive as the kernel's
     /// inode cache would.
@@ -60,12 +60,12 @@ pub struct Mount {
 }
 
 impl Mount {
-    pub fn new(transport: SimTransport, graph: &Graph) -> Self {
+    pub fn new(transport: SimTransport, graph: &Graph, spawner: &Spawner) -> Self {
         let bricks: Vec<usize> = (0..graph.bricks.len()).collect();
         let volume = Arc::new(Volume::new(graph, &bricks, Arc::new(transport.clone())));
         Self {
             transport,
-            volume,
+            volume: FileSystem::new(graph, volume, spawner),
             caller: Caller::default(),
             inodes: RefCell::default(),
             seen: RefCell::default(),
@@ -74,6 +74,10 @@ impl Mount {
 
     pub fn world(&self) -> MutexGuard<'_, World> {
         self.transport.world.lock()
+    }
+
+    pub const fn client(&self) -> usize {
+        self.transport.client
     }
 
     pub fn now(&self) -> u64 {

@@ -8,6 +8,7 @@ use super::disk::{Image, Ino, Node, ROOT};
 use super::history::{Id, Key, NOTHING, id};
 use super::mount::{BLOCK_BYTES, BLOCKS, MODE, block};
 use super::shape::VOLUME_ID;
+use super::shards::{blocks_in, internal_directories, internal_files, recorded_size};
 use super::world::World;
 use super::xattrs::Attribute;
 
@@ -17,6 +18,7 @@ struct Replica {
     registers: BTreeMap<Key, Id>,
     /// The inodes whose AFR changelog is non-zero on this simulated brick.
     marked: Vec<Id>,
+    shard_bytes: Option<u32>,
 }
 
 fn id_of(node: &Node) -> Option<Id> {
@@ -25,21 +27,37 @@ fn id_of(node: &Node) -> Option<Id> {
 
 impl Replica {
     fn of(world: &World, brick: usize) -> Self {
-        let mut replica = Self::default();
-        world.servers[brick].disk.inspect(|image| replica.add(image, ROOT, !world.shape.is_arbiter(brick)));
+        let mut replica = Self { shard_bytes: world.shape.shard_bytes, ..Self::default() };
+        let has_contents: bool = !world.shape.is_arbiter(brick);
+        world.servers[brick].disk.inspect(|image| {
+            replica.add(image, ROOT, has_contents);
+            replica.add_shards(image, has_contents);
+        });
         replica
+    }
+
+    fn add_shards(&mut self, image: &Image, has_contents: bool) {
+        let Some(shard_bytes) = self.shard_bytes else { return };
+        internal_directories(image).for_each(|directory| self.add_marks(&image.nodes[directory]));
+        for shard in internal_files(image) {
+            self.add_marks(shard.node);
+            let index = shard.index.filter(|_| has_contents).into_iter();
+            let blocks = index.flat_map(|index| blocks_in(&shard.node.data, index, shard_bytes));
+            self.registers.extend(blocks.map(|(at, value)| (Key::Block(shard.file, at), value)));
+        }
+    }
+
+    fn add_marks(&mut self, node: &Node) {
+        let is_set = |(name, value): &(String, Vec<u8>)| {
+            name.starts_with("trusted.afr.") && value.iter().any(|byte| *byte != 0)
+        };
+        self.marked.extend(id_of(node).filter(|_| node.xattrs.iter().any(is_set)));
     }
 
     fn add(&mut self, image: &Image, inode: Ino, has_contents: bool) {
         let node = &image.nodes[inode];
         let Some(own) = id_of(node) else { return };
-        if node
-            .xattrs
-            .iter()
-            .any(|(name, value)| name.starts_with("trusted.afr.") && value.iter().any(|byte| *byte != 0))
-        {
-            self.marked.push(own);
-        }
+        self.add_marks(node);
         // A link file has no registers of its own.
         if node.mode & 0o7777 == 0o1000 {
             return;
@@ -58,6 +76,12 @@ impl Replica {
                 );
                 below.into_iter().for_each(|below| self.add(image, below, has_contents));
             }
+        } else if let Some((size, shard_bytes)) = recorded_size(node).zip(self.shard_bytes) {
+            let blocks = blocks_in(&node.data, 0, shard_bytes).filter(|_| has_contents);
+            self.registers.extend(blocks.map(|(at, value)| (Key::Block(own, at), value)));
+            self.registers.extend(
+                (0..BLOCKS).map(|at| (Key::Covers(own, at), (size > (at * BLOCK_BYTES).into()).into())),
+            );
         } else if has_contents {
             for at in 0..BLOCKS {
                 self.registers.insert(Key::Block(own, at), block(&node.data, at));

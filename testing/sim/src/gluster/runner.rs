@@ -5,7 +5,7 @@ use std::rc::Rc;
 use futures_executor::LocalPool;
 use futures_util::FutureExt;
 use futures_util::task::LocalSpawnExt;
-use gluster_client::{BrickPosition, Errno, Graph, RebalancePlan, RebalanceProgress};
+use gluster_client::{BrickPosition, Errno, Graph, RebalancePlan, RebalanceProgress, Spawner};
 
 use super::mount::Mount;
 use super::shape::{Phase, Shape};
@@ -22,6 +22,7 @@ const JOB_TIMEOUT: u64 = 120 * S;
 struct Process {
     pool: LocalPool,
     mount: Rc<Mount>,
+    spawner: Spawner,
     /// Each job that runs on this simulated client holds a clone, so the reference count shows whether the
     /// client is idle.
     jobs: Rc<()>,
@@ -59,8 +60,11 @@ impl Runner {
     }
 
     fn process(&self, client: usize) -> Process {
-        let mount = Mount::new(SimTransport { world: self.world.clone(), client }, &self.graph);
-        Process { pool: LocalPool::new(), mount: Rc::new(mount), jobs: Rc::default() }
+        let (spawner, background) = Spawner::new();
+        let mount = Mount::new(SimTransport { world: self.world.clone(), client }, &self.graph, &spawner);
+        let process = Process { pool: LocalPool::new(), mount: Rc::new(mount), spawner, jobs: Rc::default() };
+        process.spawn(background.run());
+        process
     }
 
     pub fn run(&mut self, scenario: impl FnOnce(&mut Self)) {
@@ -96,7 +100,7 @@ impl Runner {
             }
         });
         self.wait(40 * MS);
-        if self.shape.rebalance.is_some() {
+        if self.shape.rebalance.is_some() || self.shape.shard_bytes.is_some() && self.shape.shards_late {
             self.remount(Phase::During);
         }
         let mut world = self.world.lock();
@@ -109,9 +113,17 @@ impl Runner {
     /// `add-brick` or `remove-brick`, as `phase` selects. Their connections and leases are kept.
     pub fn remount(&mut self, phase: Phase) {
         self.graph = Graph::read(&self.shape.volfile(phase)).expect("a volfile");
+        self.mount_again();
+    }
+
+    /// Empties the caches of all clients, which must be idle.
+    pub fn mount_again(&mut self) {
         for (client, process) in self.processes.iter_mut().flatten().enumerate() {
-            process.mount =
-                Rc::new(Mount::new(SimTransport { world: self.world.clone(), client }, &self.graph));
+            process.mount = Rc::new(Mount::new(
+                SimTransport { world: self.world.clone(), client },
+                &self.graph,
+                &process.spawner,
+            ));
         }
     }
 

@@ -67,6 +67,10 @@ pub struct Shape {
     pub outage: u64,
     /// Whether the simulated self-heal daemon already runs while the applications are working.
     pub heals_early: bool,
+    /// `shard-block-size`, if the volume is sharded.
+    pub shard_bytes: Option<u32>,
+    /// Sharding is switched on only after the first files were created.
+    pub shards_late: bool,
 }
 
 impl Shape {
@@ -85,6 +89,8 @@ impl Shape {
             .then(|| rng.pick(&[Rebalance::AddBrick, Rebalance::RemoveBrick]));
         let faults: Vec<Fault> = Fault::ALL.into_iter().filter(|_| rng.chance(45)).collect();
         let some_bricks = rng.next();
+        // A stream of its own, so that the other choices of a seed do not depend on these.
+        let sharding = &mut Rng::new(seed, 3);
         Self {
             replication,
             subvolumes,
@@ -101,6 +107,8 @@ impl Shape {
             fault_period: rng.pick(&[6, 12, 25]) * if rebalance.is_some() { 4 } else { 1 },
             outage: rng.pick(&[2 * MS, 15 * MS, 60 * MS]),
             heals_early: replication != Single && rng.chance(50),
+            shard_bytes: sharding.chance(30).then(|| sharding.pick(&[4, 4, 6, 8])),
+            shards_late: sharding.chance(15),
         }
     }
 
@@ -178,7 +186,14 @@ impl Shape {
         if (self.rebalance, phase) == (Some(Rebalance::RemoveBrick), Phase::During) {
             text += &format!(" option decommissioned-bricks {}\n", subvolumes[self.subvolumes - 1]);
         }
-        format!("{text} subvolumes {}\nend-volume\n", subvolumes.join(" "))
+        text += &format!(" subvolumes {}\nend-volume\n", subvolumes.join(" "));
+        if let Some(bytes) = self.shard_bytes.filter(|_| !self.shards_late || phase != Phase::Before) {
+            text += &format!(
+                "volume v-shard\n type features/shard\n option shard-block-size {bytes}\n \
+                 option shard-lru-limit 3\n subvolumes v-dht\nend-volume\n"
+            );
+        }
+        text
     }
 }
 
@@ -186,6 +201,7 @@ impl fmt::Display for Shape {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} x {:?}, {} steps, {:?}", self.subvolumes, self.replication, self.steps, self.faults)?;
         self.rebalance.iter().try_for_each(|rebalance| write!(f, ", {rebalance:?}"))?;
+        self.shard_bytes.iter().try_for_each(|bytes| write!(f, ", shards of {bytes}"))?;
         f.write_str(if self.leasing == 0 { "" } else { ", leases" })
     }
 }

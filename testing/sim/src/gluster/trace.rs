@@ -8,6 +8,7 @@ use gluster_format::xdr::{Reader, Xdr};
 
 use super::history::id;
 use super::mount::block;
+use super::shards::FILE_SIZE;
 use super::world::Message;
 
 /// Formats a call and its reply. For a compound call, includes the deferred changelog updates.
@@ -93,7 +94,10 @@ fn short(gfid: &Gfid) -> String {
 }
 
 fn path(parent: &Gfid, name: &[u8]) -> String {
-    let name = uuid::Uuid::try_parse_ascii(name).map_or_else(|_| word(name), |gfid| short(gfid.as_bytes()));
+    // A shard's name is a gfid and an index.
+    let (gfid, index): (&[u8], &[u8]) = name.split_at(name.len().min(uuid::fmt::Hyphenated::LENGTH));
+    let name = uuid::Uuid::try_parse_ascii(gfid)
+        .map_or_else(|_| word(name), |gfid| short(gfid.as_bytes()) + &word(index));
     format!("{}/{name}", short(parent))
 }
 
@@ -106,9 +110,12 @@ fn word(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-/// Formats the non-zero changelogs in a dictionary.
+/// Formats the non-zero changelogs in a dictionary, and a sharded file's size.
 fn changelogs(values: &Dict<'_>) -> String {
     let counts = values.pairs.iter().filter_map(|(key, value)| {
+        if **key == *FILE_SIZE.as_bytes() {
+            return Some(format!(" size {}", i64::from_be_bytes(*value.as_bytes()?.first_chunk()?)));
+        }
         let name = key.strip_prefix(b"trusted.afr.")?;
         let counts: Vec<i32> = value
             .as_bytes()?

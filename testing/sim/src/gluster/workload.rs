@@ -319,7 +319,9 @@ impl Mount {
                 let begun = self.now();
                 volume.fsync(caller, handle, data_only).await?;
                 self.world().note(|| format!("-- #{} is synced", file.id()));
-                self.world().history.synced(file.id(), begun);
+                // A client flushes only the shards that it has written.
+                let only_by: Option<usize> = self.world().shape.shard_bytes.map(|_| self.client());
+                self.world().history.synced(file.id(), begun, only_by);
                 Ok(())
             }
             FileOp::Write(at) => {

@@ -1,0 +1,102 @@
+//! Inspects the shards on the bricks' disks, and checks that none has leaked.
+
+use std::collections::BTreeMap;
+
+use gluster_format::brick;
+
+use super::S;
+use super::disk::{Image, Ino, Node, ROOT};
+use super::history::{Id, id};
+use super::mount::{BLOCK_BYTES, BLOCKS, FILES};
+use super::runner::Runner;
+use super::world::World;
+
+pub const FILE_SIZE: &str = "trusted.glusterfs.shard.file-size";
+
+/// The size that a base file records, or `None` if the file is not sharded.
+pub fn recorded_size(node: &Node) -> Option<u64> {
+    Some(u64::from_be_bytes(*node.xattr(FILE_SIZE)?.first_chunk()?))
+}
+
+/// The simulated blocks that end in shard `index`, with their values. A block that begins in the previous shard
+/// has only zeros there, because operations have small numbers.
+pub fn blocks_in(data: &[u8], index: u32, shard_bytes: u32) -> impl Iterator<Item = (u32, Id)> {
+    let byte = move |offset: u32| {
+        let found = data.get((offset % shard_bytes) as usize).filter(|_| offset / shard_bytes == index);
+        found.copied().unwrap_or_default()
+    };
+    let own = (0..BLOCKS).filter(move |at| ((at + 1) * BLOCK_BYTES - 1) / shard_bytes == index);
+    own.map(move |at| (at, Id::from_be_bytes(std::array::from_fn(|n| byte(at * BLOCK_BYTES + n as u32)))))
+}
+
+/// The inodes of `/.shard` and `/.shard/.remove_me`, as far as they exist.
+pub fn internal_directories(image: &Image) -> impl Iterator<Item = Ino> {
+    [&b".shard"[..], b".shard/.remove_me"].into_iter().filter_map(|path| image.find(ROOT, path).ok())
+}
+
+/// A file in one of the internal directories.
+pub struct InternalFile<'a> {
+    pub node: &'a Node,
+    /// The base file.
+    pub file: Id,
+    /// `None` for a marker.
+    pub index: Option<u32>,
+}
+
+/// The shards and markers on one brick, without link files.
+pub fn internal_files(image: &Image) -> impl Iterator<Item = InternalFile<'_>> {
+    internal_directories(image).flat_map(|directory| &image.nodes[directory].entries).filter_map(|entry| {
+        let name: &str = str::from_utf8(&entry.name).ok()?;
+        let (gfid, index) =
+            name.split_once('.').map_or((name, None), |(gfid, index)| (gfid, index.parse().ok()));
+        let (node, file): (&Node, Id) =
+            (&image.nodes[entry.inode], id(gfid.parse::<uuid::Uuid>().ok()?.as_bytes()));
+        (node.mode & 0o7777 != 0o1000).then_some(InternalFile { node, file, index })
+    })
+}
+
+impl World {
+    /// The shards and markers that belong to no file, or lie beyond its end.
+    fn leaked(&self, bricks: usize, shard_bytes: u32) -> Vec<(usize, Id, Option<u32>)> {
+        let (mut sizes, mut found): (BTreeMap<Id, u64>, Vec<(usize, Id, Option<u32>)>) = Default::default();
+        for (brick, server) in self.servers[..bricks].iter().enumerate() {
+            server.disk.inspect(|image| {
+                for node in image.nodes.iter().filter(|node| node.names > 0) {
+                    let gfid = node.xattr(brick::GFID).and_then(|gfid| gfid.try_into().ok());
+                    if let Some((gfid, size)) = gfid.zip(recorded_size(node)) {
+                        let largest: &mut u64 = sizes.entry(id(gfid)).or_default();
+                        *largest = size.max(*largest);
+                    }
+                }
+                found.extend(internal_files(image).map(|it| (brick, it.file, it.index)));
+            });
+        }
+        found.retain(|(_, file, index)| {
+            index
+                .is_none_or(|index| sizes.get(file).is_none_or(|size| *size < u64::from(index * shard_bytes)))
+        });
+        found
+    }
+}
+
+impl Runner {
+    /// Mounts the volume again, which resumes every deletion, and checks that all shards then belong to a file.
+    /// `bricks` is the number of bricks that the volume still has.
+    pub fn check_no_shard_leaked(&mut self, bricks: usize) {
+        let Some(shard_bytes) = self.shape.shard_bytes else { return };
+        if self.shape.replicas() > 1 {
+            // A crawl removes the files that an earlier one has parked in the anonymous inode directory.
+            (0..bricks).for_each(|brick| self.crawl(brick, false));
+        }
+        self.mount_again();
+        let mounted = self.run_job(0, "mounting again", async |mount| {
+            mount.volume.lookup(&mount.caller, &mount.root().await?.inode, &[FILES[0] as u8]).await.map(drop)
+        });
+        self.world.lock().note(|| format!("== mounted again: {mounted:?}"));
+        self.wait(4 * S);
+        let world = self.world.lock();
+        // Markers and sizes are not flushed before the shards that they lead to.
+        let leaked: Vec<_> = if world.had_power_cut { Vec::new() } else { world.leaked(bricks, shard_bytes) };
+        assert!(leaked.is_empty(), "leaked (brick, file, shard or marker): {leaked:?}");
+    }
+}
