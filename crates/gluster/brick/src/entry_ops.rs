@@ -20,6 +20,10 @@ use crate::{Brick, Call};
 /// The xdata key that requests a file's link count from before the operation.
 const LINK_COUNT: &str = "get-link-count";
 
+/// The xdata key that requests the block count of an unlinked file. Upstream's client subtracts a removed shard's
+/// from that of the whole file (`GF_GET_FILE_BLOCK_COUNT`).
+const BLOCK_COUNT: &str = "gf_get_file_block_count";
+
 /// The xdata key with which a LOOKUP by gfid also finds a file that is unlinked but still open. Clients keep the
 /// shards of such a file (`GF_UNLINKED_LOOKUP`).
 const UNLINKED_LOOKUP: &str = "unlinked-lookup";
@@ -251,6 +255,9 @@ impl Brick {
         let mut xdata = Dict::default();
         if request.xdata.contains(LINK_COUNT) {
             xdata.push(LINK_COUNT.as_bytes(), Value::Uint(stat.st_nlink.saturating_sub(1)));
+        }
+        if request.xdata.contains(BLOCK_COUNT) {
+            xdata.push(BLOCK_COUNT.as_bytes(), Value::Uint(attributes::iatt(gfid, &stat, None).blocks));
         }
         let post = self.touch(call, &directory.object(), directory.gfid, TimeScope::Parent)?;
         if let Some(gfid) = gfid {

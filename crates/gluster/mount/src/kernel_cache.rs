@@ -4,6 +4,8 @@
 //! timed out. Timeouts are short for two reasons: a notification may block on a directory or page lock whose
 //! holder waits, through a brick, for this very lease; and a stopped daemon sends no notifications.
 
+mod page_sources;
+
 use std::collections::{HashSet, VecDeque};
 use std::ffi::OsStr;
 use std::os::fd::AsRawFd;
@@ -21,6 +23,7 @@ use gluster_format::lease::KERNEL_CACHE_MAX;
 use crate::connections::{BrickConnections, uptime};
 use crate::nodes::Nodes;
 use crate::sync::locked;
+use page_sources::PageSources;
 
 /// How long to wait between a reply and its invalidation. A reply takes effect only when the requesting
 /// process runs again, which cannot be observed; an earlier notification would be lost.
@@ -73,13 +76,21 @@ pub struct KernelCache {
     /// The attributes and dentries that the kernel was allowed to cache in about the last second, oldest
     /// first.
     cached: Mutex<VecDeque<CachedEntry>>,
+    page_sources: Mutex<PageSources>,
 }
 
 impl KernelCache {
     pub fn new(server: &Server, nodes: Arc<Nodes>) -> Self {
         let can_expire = server.negotiated().flags.contains(InitFlags::HAS_EXPIRE_ONLY);
         let device = server.descriptors().next().expect("a session has a descriptor").as_raw_fd() as u32;
-        Self { notifier: server.notifier(), device, can_expire, nodes, cached: Mutex::default() }
+        Self {
+            notifier: server.notifier(),
+            device,
+            can_expire,
+            nodes,
+            cached: Mutex::default(),
+            page_sources: Mutex::default(),
+        }
     }
 
     /// Returns how long the kernel may cache the attributes of FUSE inode `node`, or its directory entry
@@ -119,6 +130,36 @@ impl KernelCache {
         node: u64,
     ) -> Option<Duration> {
         Some(connections.leased_until(&self.nodes.gfid(node)?, pending.since)?.saturating_sub(uptime()))
+    }
+
+    /// Records that the reply `pending` fills pages of `node` from other inodes, whose recall must drop them.
+    /// Returns false if no recall would: the bricks grant leases, but have not granted all of these.
+    pub fn add_page_sources(
+        &self,
+        connections: &BrickConnections,
+        pending: &PendingReply,
+        node: u64,
+        inodes: &[Gfid],
+    ) -> bool {
+        // A recall either precedes this, and ends the coverage, or finds the entry.
+        let is_tracked: bool = locked(&self.page_sources).add(node, inodes, pending.since);
+        let is_covered =
+            |inode| connections.leased_until(inode, pending.since).is_none_or(|until| until > uptime());
+        is_tracked && inodes.iter().all(is_covered)
+    }
+
+    /// Whether pages of `node` were read from other inodes that are no longer leased, or never were. The caller
+    /// must then have them dropped. This is checked at most once per `interval`.
+    pub fn take_outdated_pages(&self, connections: &BrickConnections, node: u64, interval: Duration) -> bool {
+        let is_leased = |inode: &Gfid, since| {
+            connections.leased_until(inode, since).is_some_and(|until| until > uptime())
+        };
+        locked(&self.page_sources).take_if_outdated(node, interval, is_leased)
+    }
+
+    /// Called when the kernel has forgotten a node, and with it its pages.
+    pub fn forget(&self, node: u64) {
+        locked(&self.page_sources).forget(node);
     }
 
     /// Invalidates a node's cached attributes. Never blocks.
@@ -203,8 +244,10 @@ impl KernelCache {
         let is_meant =
             |cached: &&CachedEntry| gfid.is_none_or(|gfid| cached.gfid == gfid) && !cached.has_expired(now);
         let cached: Vec<CachedEntry> = locked(&self.cached).iter().filter(is_meant).cloned().collect();
-        let with_pages = gfid.and_then(|gfid| self.nodes.find(&gfid));
-        if cached.is_empty() && with_pages.is_none() {
+        let mut with_pages: Vec<u64> =
+            gfid.map(|gfid| locked(&self.page_sources).take_dependents(&gfid)).unwrap_or_default();
+        with_pages.extend(gfid.and_then(|gfid| self.nodes.find(&gfid)));
+        if cached.is_empty() && with_pages.is_empty() {
             return then();
         }
         let kernel = Arc::clone(self);
@@ -217,7 +260,7 @@ impl KernelCache {
             std::thread::sleep(settled_at.saturating_sub(uptime()));
             let (done, wait) = channel();
             kernel.spawn_notifier(move |kernel| {
-                if kernel.notify(&cached, with_pages) {
+                if kernel.notify(&cached, &with_pages) {
                     let _ = done.send(());
                 }
             });
@@ -228,14 +271,14 @@ impl KernelCache {
         });
     }
 
-    /// Tells the kernel to invalidate the `cached` attributes and dentries, and the pages of the node
+    /// Tells the kernel to invalidate the `cached` attributes and dentries, and the pages of the nodes
     /// `with_pages`. Returns whether the kernel accepted every notification.
-    fn notify(&self, cached: &[CachedEntry], with_pages: Option<u64>) -> bool {
+    fn notify(&self, cached: &[CachedEntry], with_pages: &[u64]) -> bool {
         let nodes: HashSet<u64> = cached.iter().map(|cached| cached.node).collect();
         let names: HashSet<_> =
             cached.iter().filter_map(|cached| Some((cached.node, cached.name.as_deref()?))).collect();
         nodes.into_iter().all(|node| self.notifier.invalidate_inode(node, -1, 0).is_ok())
-            && with_pages.is_none_or(|node| self.notifier.invalidate_inode(node, 0, 0).is_ok())
+            && with_pages.iter().all(|node| self.notifier.invalidate_inode(*node, 0, 0).is_ok())
             && names.into_iter().all(|(directory, name)| self.expire(directory, name))
     }
 }

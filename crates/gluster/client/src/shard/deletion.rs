@@ -107,7 +107,8 @@ impl Sharding {
                 Err(errno) => Err(errno),
             }
         };
-        self.volume.with_entry_lock(&self.options.domain, (directory.gfid, name.as_bytes()), work).await
+        let marker: (Gfid, &[u8]) = (directory.gfid, name.as_bytes());
+        self.check_directories(self.volume.with_entry_lock(&self.options.domain, marker, work).await)
     }
 
     async fn write_marker(&self, directory: &Inode, name: &str, geometry: Geometry) -> Result<(), Errno> {

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use fuse::abi::{CreateOut, FOPEN_DIRECT_IO, FallocateIn, OpenOut, ReadIn, WRITE_KILL_SUIDGID};
 use fuse::{Answer, Call, Errno, Operation, Request, Unique};
-use gluster_client::{Allocation, FileSystem, Handle};
+use gluster_client::{Allocation, FileSystem, Handle, ReadBytes};
+use gluster_format::Gfid;
 use gluster_format::fop::LockCommand;
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
@@ -69,7 +70,8 @@ impl Handler {
             }
             Err(errno) => Err(errno),
         };
-        self.note_read(pending, call.request().node, read);
+        let shards: &[Gfid] = done.as_ref().map_or(&[], ReadBytes::other_inodes);
+        self.note_read(pending, call.request().node, read, shards);
         match done {
             // A hold began during the read and dropped the kernel's pages. Do not fill them again.
             _ if self.is_on_hold() => call.answer(Err(Errno::IO)),

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use fuse::abi::{CreateOut, FOPEN_DIRECT_IO, FOPEN_KEEP_CACHE, GETATTR_FH, READ_LOCKOWNER, ReadIn};
 use fuse::{Answer, Operation, Request};
+use gluster_format::Gfid;
 
 use super::{Handler, Outcome};
 use crate::kernel_cache::PendingReply;
@@ -21,17 +22,35 @@ impl Handler {
 
     /// Records that a READ fills the kernel's page cache for the FUSE inode `node`, if this mount has no
     /// lease on it, so that those pages can be dropped later. Call it before replying to the READ.
-    pub(super) fn note_read(&self, pending: &PendingReply, node: u64, read: &ReadIn) {
-        let fills_pages = read.read_flags & READ_LOCKOWNER == 0;
-        if fills_pages && self.is_leased(pending, node) == Some(false) {
+    /// `shards` are the other inodes that the data has come from.
+    pub(super) fn note_read(&self, pending: &PendingReply, node: u64, read: &ReadIn, shards: &[Gfid]) {
+        if read.read_flags & READ_LOCKOWNER != 0 {
+            return;
+        }
+        if self.is_leased(pending, node) == Some(false) {
+            locked(&self.unleased_pages).entry(node).or_default();
+        } else if !shards.is_empty()
+            && !self.kernel.add_page_sources(&self.connections, pending, node, shards)
+        {
+            locked(&self.unleased_pages).entry(node).or_default();
+            // The attributes are leased, so the next read would not ask for them.
+            self.kernel.invalidate_attributes(node);
+        }
+    }
+
+    /// Whether the page cache of the FUSE inode `node` may hold data that no lease covers. The leases on its
+    /// shards are checked at most once per `interval`.
+    fn has_unleased_pages(&self, node: u64, interval: Duration) -> bool {
+        if self.kernel.take_outdated_pages(&self.connections, node, interval) {
             locked(&self.unleased_pages).entry(node).or_default();
         }
+        locked(&self.unleased_pages).contains_key(&node)
     }
 
     /// How long the kernel may cache the attributes of the FUSE inode `node`. Zero while its page cache holds
     /// data that was read without a lease, so that the kernel sends GETATTR before each read.
     pub(super) fn attribute_timeout(&self, pending: &PendingReply, node: u64) -> Duration {
-        if locked(&self.unleased_pages).contains_key(&node) {
+        if self.has_unleased_pages(node, self.options.attribute_timeout) {
             return Duration::ZERO;
         }
         self.kernel.timeout(&self.connections, pending, node, None).unwrap_or(self.options.attribute_timeout)
@@ -55,6 +74,7 @@ impl Handler {
             // read(2) sends GETATTR with a file handle; stat(2) sends it without.
             (Ok(Answer::Attr(out)), Operation::Getattr(args)) if args.getattr_flags & GETATTR_FH != 0 => {
                 let (node, size) = (request.node, out.attr.size);
+                self.has_unleased_pages(node, self.options.attribute_timeout);
                 let before = match self.is_leased(pending, node) {
                     Some(false) => locked(&self.unleased_pages).insert(node, Some(size)),
                     _ => locked(&self.unleased_pages).remove(&node),
@@ -75,7 +95,7 @@ impl Handler {
         let is_shared = !self.is_leased(pending, node).unwrap_or(!self.options.attribute_timeout.is_zero());
         let is_unsafe = is_shared || flags & libc::O_APPEND != 0;
         let bypasses = self.options.direct_io || is_write_only || is_unsafe && self.can_map_uncached;
-        let keeps = !is_shared && !locked(&self.unleased_pages).contains_key(&node);
+        let keeps = !is_shared && !self.has_unleased_pages(node, Duration::ZERO);
         (if bypasses { FOPEN_DIRECT_IO } else { 0 }) | if keeps { FOPEN_KEEP_CACHE } else { 0 }
     }
 
@@ -84,6 +104,7 @@ impl Handler {
         self.nodes.forget(node, times);
         if self.nodes.gfid(node).is_none() {
             locked(&self.unleased_pages).remove(&node);
+            self.kernel.forget(node);
         }
     }
 }
