@@ -30,7 +30,7 @@ use crate::dht_options::parse_size;
 use crate::{Spawner, Volume};
 
 pub(crate) use file::ShardedFile;
-pub(crate) use format::{SHARD_DIRECTORY, XATTRS};
+pub(crate) use format::{SHARD_DIRECTORY, XATTRS, reserved_gfid};
 pub(crate) use state::FileState;
 
 /// The options of `features/shard`.

@@ -72,6 +72,10 @@ impl World {
             });
         }
         found.retain(|(_, file, index)| {
+            // A marker waits as long as a brick has the file, which an interrupted removal may have left there.
+            if index.is_none() && self.is_remnant(*file) && sizes.contains_key(file) {
+                return false;
+            }
             index
                 .is_none_or(|index| sizes.get(file).is_none_or(|size| *size < u64::from(index * shard_bytes)))
         });

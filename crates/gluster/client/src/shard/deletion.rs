@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use futures_channel::oneshot;
 use futures_util::future::{Either, select};
-use gluster_format::Gfid;
 use gluster_format::dict::Dict;
 use gluster_format::rpc::Caller;
+use gluster_format::{Gfid, ROOT};
 use uuid::Uuid;
 
 use super::format::{FILE_SIZE, Geometry, MARKER_DIRECTORY, SHARD_DIRECTORY, marker_name};
@@ -181,15 +181,16 @@ impl Sharding {
             Presence::Linked => {}
             presence if is_gone(presence) => {
                 // A power failure must not bring the file back without its shards.
-                self.volume
-                    .flush_directory(removal.map_or(MARKER_DIRECTORY.gfid, |removal| removal.parent))
-                    .await?;
+                let parent: Option<Gfid> = removal.map(|removal| removal.parent);
+                self.volume.flush_directory(parent.or(directory.map(|it| it.gfid)).unwrap_or(ROOT)).await?;
                 // The first search can have missed a file that migrated between two replies.
                 if !is_gone(self.volume.presence(file).await?) {
                     return Ok(false);
                 }
-                if self.remove_shards(file, geometry.shards()).await?.is_some() {
-                    self.volume.flush_directory(SHARD_DIRECTORY.gfid).await?;
+                if self.remove_shards(file, geometry.shards()).await?.is_some()
+                    && let Some(shards) = self.directory(SHARD_DIRECTORY, false).await?
+                {
+                    self.volume.sync_directory(&shards).await?;
                 }
             }
             _ => return Ok(false),

@@ -155,7 +155,10 @@ impl<'a> ShardedFile<'a> {
         let turn: MutexGuard<'a, ()> = self.state.updating.lock().await;
         let (lock, inspection) = self.volume.lock_file(&self.sharding.options.domain, self.inode).await?;
         match self.base_of(inspection) {
-            Ok(base) => Ok(SizeLock { base, lock, _turn: turn }),
+            Ok(base) => {
+                self.state.note_locked(base.geometry.size, self.volume.transport().now().0);
+                Ok(SizeLock { base, lock, _turn: turn })
+            }
             Err(errno) => {
                 self.volume.unlock_file(lock).await;
                 Err(errno)
@@ -166,6 +169,10 @@ impl<'a> ShardedFile<'a> {
     /// Releases the size lock. Returns the file's attributes if the work under the lock was `done`.
     pub(super) async fn unlock(&self, locked: SizeLock<'_>, done: Result<(), Errno>) -> Result<Iatt, Errno> {
         let attributes: Iatt = self.attributes_of(&locked.base);
+        if self.state.note_unlocking(attributes.size, self.volume.transport().now().0) {
+            // The next holder would wait for the eager locks to time out, since no write here shows it waiting.
+            Box::pin(join(self.release_shards(), self.volume.release_eager_lock_of(self.inode))).await;
+        }
         self.volume.unlock_file(locked.lock).await;
         self.start_timer();
         done.map(|()| attributes)

@@ -2,8 +2,8 @@
 
 use std::ops::Range;
 
-use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
+use gluster_format::{Gfid, ROOT};
 use uuid::{Uuid, uuid};
 
 use crate::replicate::RequestedXattrs;
@@ -19,7 +19,8 @@ pub(super) const BLOCK_SIZE_MIN: u64 = 4 << 20;
 pub(super) const BLOCK_SIZE_MAX: u64 = 4 << 40;
 pub(super) const FILE_SIZE_MAX: u64 = i64::MAX as u64;
 
-/// A directory that has the same gfid in every volume.
+/// A directory that is created with the same gfid in every volume. It is found by name, because self-heal gives
+/// it a random one after a brick has crashed in the MKDIR.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct InternalDirectory {
     pub name: &'static [u8],
@@ -40,6 +41,13 @@ pub(super) const MARKER_DIRECTORY: InternalDirectory = InternalDirectory {
     path: "/.shard/.remove_me",
     gfid: uuid!("77dd5a45-dbf5-4592-b31b-b440382302e9").into_bytes(),
 };
+
+/// The gfid that the directory `name` in `parent` must get, if it is an internal one.
+pub(crate) fn reserved_gfid(parent: Gfid, name: &[u8]) -> Option<Gfid> {
+    let all: [(Gfid, InternalDirectory); 2] =
+        [(ROOT, SHARD_DIRECTORY), (SHARD_DIRECTORY.gfid, MARKER_DIRECTORY)];
+    all.into_iter().find(|(above, it)| (*above, it.name) == (parent, name)).map(|(_, it)| it.gfid)
+}
 
 pub(super) fn marker_name(file: Gfid) -> String {
     Uuid::from_bytes(file).to_string()

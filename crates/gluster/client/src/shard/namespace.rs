@@ -9,7 +9,7 @@ use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
 use super::Sharding;
-use super::file::SizeLock;
+use super::file::{Base, SizeLock};
 use super::format::{Geometry, SHARD_DIRECTORY};
 use super::state::{FileState, Storage};
 use crate::handle::{Handle, O_APPEND, O_TRUNC};
@@ -134,8 +134,27 @@ impl Sharding {
         Ok(handle)
     }
 
+    /// A create takes no lock, so a rename can replace a new file without knowing of it. Its writer then has to
+    /// create the marker.
+    async fn mark_if_replaced(self: &Arc<Self>, handle: &Handle) -> Result<(), Errno> {
+        let state: &FileState = FileState::of(&handle.inode);
+        let Storage::Sharded(hint) = state.storage() else { return Ok(()) };
+        if hint.shards().is_empty() || state.has_marker() || !state.has_resized() {
+            return Ok(());
+        }
+        let base: Base = self.file_with((&handle.inode, None), hint).base().await?;
+        if base.inspection.attributes.nlink > 0 {
+            Ok(())
+        } else {
+            self.mark_unlinked(&handle.inode, base.geometry).await
+        }
+    }
+
     pub async fn release(self: &Arc<Self>, handle: &Handle) {
         self.settle(&handle.inode).await;
+        if let Err(errno) = self.mark_if_replaced(handle).await {
+            tracing::debug!(?errno, "cannot check whether a closed file has been removed");
+        }
         self.volume.release(handle).await;
         if FileState::of(&handle.inode).has_marker() {
             self.wake_deleter();

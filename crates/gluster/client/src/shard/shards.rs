@@ -1,5 +1,6 @@
 //! Finds, creates and removes the files in `/.shard`.
 
+use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 use std::ops::Range;
 use std::sync::Arc;
@@ -36,7 +37,8 @@ struct CachedShard {
 /// An entry may be outdated: another client's truncation removes shards, and a later write creates them with
 /// new gfids. A call on the old gfid then fails, and the name is resolved again.
 pub(super) struct ShardCache {
-    directories: Vec<Arc<Inode>>,
+    /// By the gfid with which each is created.
+    directories: BTreeMap<Gfid, Arc<Inode>>,
     shards: LruCache<(Gfid, u64), CachedShard, FxBuildHasher>,
     shards_max: NonZeroUsize,
 }
@@ -44,11 +46,15 @@ pub(super) struct ShardCache {
 impl ShardCache {
     pub fn new(shards_max: NonZeroUsize) -> Self {
         // Not `LruCache::new`, which allocates for the limit at once.
-        Self { directories: Vec::new(), shards: LruCache::unbounded_with_hasher(FxBuildHasher), shards_max }
+        Self {
+            directories: BTreeMap::new(),
+            shards: LruCache::unbounded_with_hasher(FxBuildHasher),
+            shards_max,
+        }
     }
 
     fn directory(&self, gfid: Gfid) -> Option<Arc<Inode>> {
-        self.directories.iter().find(|known| known.gfid == gfid).cloned()
+        self.directories.get(&gfid).cloned()
     }
 
     fn insert(&mut self, key: (Gfid, u64), shard: CachedShard) {
@@ -79,14 +85,14 @@ impl Sharding {
         let known: Option<Arc<Inode>> = locked(&self.cache).directory(ROOT);
         let mut directory: Arc<Inode> = match known {
             Some(known) => known,
-            None => self.keep_directory(Box::pin(self.volume.root(root)).await?.0),
+            None => self.keep_directory(ROOT, Box::pin(self.volume.root(root)).await?.0),
         };
         for step in [SHARD_DIRECTORY, wanted] {
             let known: Option<Arc<Inode>> = locked(&self.cache).directory(step.gfid);
             directory = match known {
                 Some(known) => known,
                 None => match Box::pin(self.find_directory(&directory, step, creates)).await? {
-                    Some(found) => self.keep_directory(found),
+                    Some(found) => self.keep_directory(step.gfid, found),
                     None => return Ok(None),
                 },
             };
@@ -94,10 +100,8 @@ impl Sharding {
         Ok(Some(directory))
     }
 
-    fn keep_directory(&self, directory: Arc<Inode>) -> Arc<Inode> {
-        let known: &mut Vec<Arc<Inode>> = &mut locked(&self.cache).directories;
-        known.retain(|other| other.gfid != directory.gfid);
-        known.push(Arc::clone(&directory));
+    fn keep_directory(&self, key: Gfid, directory: Arc<Inode>) -> Arc<Inode> {
+        locked(&self.cache).directories.insert(key, Arc::clone(&directory));
         directory
     }
 
@@ -128,8 +132,8 @@ impl Sharding {
             found => found,
         };
         let (inode, _) = self.check_directories(found)?;
-        if !inode.is_directory() || inode.gfid != wanted.gfid {
-            tracing::error!(path = wanted.path, "the directory for shards has the wrong type or gfid");
+        if !inode.is_directory() {
+            tracing::error!(path = wanted.path, "the directory for shards is damaged: it is not a directory");
             return Err(Errno::IO);
         }
         Ok(Some(inode))

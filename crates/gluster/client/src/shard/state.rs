@@ -13,6 +13,9 @@ use crate::inode::Inode;
 /// The most shards per file that are tracked individually.
 const TRACKED_MAX: usize = 65_536;
 
+/// For how many seconds a change of the size by another client counts as contention.
+const CONTENDED_S: u64 = 10;
+
 /// How a file is stored, as last seen.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(super) enum Storage {
@@ -53,6 +56,10 @@ struct Fields {
     /// The shards written since the last close, on which this client may hold an eager lock.
     written: BTreeSet<u64>,
     has_marker: bool,
+    /// The size at which this client last released the size lock.
+    left_size: Option<u64>,
+    /// Until this second, other clients are assumed to be changing the size too.
+    contended_until_s: u64,
 }
 
 /// The sharding layer's context of an inode.
@@ -90,6 +97,26 @@ impl FileState {
 
     pub(super) fn opened_at(&self) -> LogicalTime {
         locked(&self.fields).opened_at
+    }
+
+    /// Records the size that this client has found under the size lock, at the second `now_s`.
+    pub(super) fn note_locked(&self, size: u64, now_s: u64) {
+        let fields: &mut Fields = &mut locked(&self.fields);
+        if fields.left_size.is_some_and(|left| left != size) {
+            fields.contended_until_s = now_s + CONTENDED_S;
+        }
+    }
+
+    /// Records the size that this client leaves behind. Returns whether others have changed it recently.
+    pub(super) fn note_unlocking(&self, size: u64, now_s: u64) -> bool {
+        let fields: &mut Fields = &mut locked(&self.fields);
+        fields.left_size = Some(size);
+        now_s < fields.contended_until_s
+    }
+
+    /// Whether this client has held the size lock.
+    pub(super) fn has_resized(&self) -> bool {
+        locked(&self.fields).left_size.is_some()
     }
 
     pub(super) fn note_marker(&self) {

@@ -24,14 +24,7 @@ impl Sharding {
     pub async fn settle(self: &Arc<Self>, inode: &Arc<Inode>) {
         let Some(Storage::Sharded(hint)) = inode.shard.get().map(|state| state.storage()) else { return };
         let file: ShardedFile<'_> = self.file_with((inode, None), hint);
-        let cached = |index: u64| locked(&self.cache).peek(inode.gfid, index);
-        let shards: Vec<Arc<Inode>> = file.state.take_written().into_iter().filter_map(cached).collect();
-        let release = async {
-            for batch in shards.chunks(PARALLEL_MAX) {
-                join_all(batch.iter().map(|shard| self.volume.release_eager_lock_of(shard))).await;
-            }
-        };
-        join(release, file.store_delayed()).await;
+        join(file.release_shards(), file.store_delayed()).await;
     }
 
     async fn store_later(self: Arc<Self>, inode: Arc<Inode>, hint: Geometry) {
@@ -42,6 +35,15 @@ impl Sharding {
 }
 
 impl ShardedFile<'_> {
+    /// Releases the eager locks on the shards that this client has written.
+    pub(super) async fn release_shards(&self) {
+        let cached = |index: u64| locked(&self.sharding.cache).peek(self.inode.gfid, index);
+        let shards: Vec<Arc<Inode>> = self.state.take_written().into_iter().filter_map(cached).collect();
+        for batch in shards.chunks(PARALLEL_MAX) {
+            join_all(batch.iter().map(|shard| self.volume.release_eager_lock_of(shard))).await;
+        }
+    }
+
     pub(super) fn start_timer(&self) {
         if self.state.needs_timer() {
             let (sharding, inode, hint) = (Arc::clone(self.sharding), Arc::clone(self.inode), self.hint);

@@ -14,6 +14,7 @@ use super::subvolume_inode::{dht_caller, optional};
 use crate::Errno;
 use crate::inode::Inode;
 use crate::replicate::{Loc, LookupResult};
+use crate::shard::reserved_gfid;
 
 /// How often an operation restarts because another client changed its names concurrently, before it fails
 /// with ESTALE.
@@ -125,7 +126,8 @@ impl Volume {
                 if directory.is_none() && !is_complete(&found) {
                     return Err(Errno::NOTCONN);
                 }
-                let gfid = *directory.get_or_insert_with(|| self.transport.new_gfid());
+                let new_gfid = || reserved_gfid(parent, name).unwrap_or_else(|| self.transport.new_gfid());
+                let gfid = *directory.get_or_insert_with(new_gfid);
                 let request = |_| {
                     Request::Lookup(Lookup {
                         parent,
