@@ -58,7 +58,8 @@ pub fn internal_files(image: &Image) -> impl Iterator<Item = InternalFile<'_>> {
 impl World {
     /// The shards and markers that belong to no file, or lie beyond its end.
     fn leaked(&self, bricks: usize, shard_bytes: u32) -> Vec<(usize, Id, Option<u32>)> {
-        let (mut sizes, mut found): (BTreeMap<Id, u64>, Vec<(usize, Id, Option<u32>)>) = Default::default();
+        let mut sizes: BTreeMap<Id, u64> = BTreeMap::new();
+        let mut found: Vec<(usize, Id, Option<u32>)> = Vec::new();
         for (brick, server) in self.servers[..bricks].iter().enumerate() {
             server.disk.inspect(|image| {
                 for node in image.nodes.iter().filter(|node| node.names > 0) {

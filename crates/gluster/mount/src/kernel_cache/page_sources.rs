@@ -69,7 +69,7 @@ mod tests {
         let (mut sources, now) = (PageSources::default(), LogicalTime::now());
         assert!(sources.add(1, &[[1; 16], [2; 16]], now) && sources.add(2, &[[3; 16]], now));
         assert_eq!(sources.take_dependents(&[2; 16]), [1]);
-        assert_eq!(sources.take_dependents(&[1; 16]), []);
+        assert!(sources.take_dependents(&[1; 16]).is_empty());
         assert!(!sources.take_if_outdated(2, Duration::ZERO, |_, _| true));
         assert!(!sources.take_if_outdated(2, Duration::MAX, |_, _| false));
         assert!(sources.take_if_outdated(2, Duration::ZERO, |_, _| false));
