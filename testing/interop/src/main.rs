@@ -30,7 +30,7 @@ struct Cli {
     /// GlusterFS's source tree, for `gluster-tests`
     #[arg(long, value_name = "DIR")]
     source: Option<PathBuf>,
-    /// Test against the GlusterFS packages that are unpacked here, for `gluster-client` and `gluster-servers`
+    /// Test against the GlusterFS packages that are unpacked here, for the `gluster-` suites except `gluster-tests`
     #[arg(long, value_name = "DIR")]
     gluster: Option<PathBuf>,
     /// The executable of an earlier release, for `release`
@@ -109,8 +109,8 @@ fn main() -> ExitCode {
         return ExitCode::from(2);
     };
     let Cli { quick, list, only, source, gluster, old, write_fixtures, seeds, from, partition, .. } = cli;
-    if gluster.is_some() && !["gluster-client", "gluster-servers"].contains(&suite.name) {
-        eprintln!("interop: --gluster is an option of `gluster-client` and `gluster-servers`");
+    if gluster.is_some() && (!suite.name.starts_with("gluster-") || suite.name == "gluster-tests") {
+        eprintln!("interop: --gluster is an option of the `gluster-` suites, except `gluster-tests`");
         return ExitCode::from(2);
     }
     let seeds: Option<Range<u64>> = seeds.map(|count| from..from.saturating_add(count));
