@@ -116,18 +116,18 @@ fn there_and_back() -> anyhow::Result<()> {
     let site: Site = Site::start(&[GlusterFs; 2], Trust::SelfSigned)?;
     site.secure_management()?;
     site.serve_replicas()?;
-    site.run(Host::Server(0), "gluster volume set v auth.ssl-allow 'gluster-*,web0'")?;
+    let install = |host: Host, identity: &Identity| {
+        site.run(host, &format!("cp {} /etc/v.key", identity.key().display()))
+    };
+    site.hosts().into_iter().try_for_each(|host| install(host, site.identity(host)).map(drop))?;
+    site.restart_with("gluster volume set v auth.ssl-allow 'gluster-*,web0'; gluster volume set v ssl.private-key /etc/v.key")?;
     site.exchange_files()?;
     site.restart_glusterd(&[Lockstep; 2])?;
     site.run(Host::Server(0), "gluster adopt")?;
-    let unsupported: Identity = Identity::new(&site.scratch("keys"), "gluster-00", P_521)?.self_signed()?;
-    site.install(Host::Server(0), &unsupported)?;
-    site.expect(
-        Host::Server(0),
-        &format!("gluster adopt {}", BRICKS[0]),
-        "glusterfs.key: it must be RSA of",
-    )?;
-    site.install(Host::Server(0), site.identity(Host::Server(0)))?;
+    let unsupported: Identity = Identity::new(&site.scratch("keys"), "gluster-00", P_521)?;
+    install(Host::Server(0), &unsupported)?;
+    site.expect(Host::Server(0), &format!("gluster adopt {}", BRICKS[0]), "/etc/v.key: it must be RSA of")?;
+    install(Host::Server(0), site.identity(Host::Server(0)))?;
     for (verb, program) in [("adopt", "lockstep"), ("hand-back", "glusterfsd")] {
         for (number, brick) in BRICKS.iter().enumerate() {
             site.expect(
