@@ -51,9 +51,12 @@ impl Socket {
     }
 
     /// Continues a blocking connection. The inbox holds what was received on it but not read.
-    pub fn from_stream(stream: tls::Stream) -> (Self, crate::Inbox) {
-        let (socket, session, unread) = stream.into_parts();
-        (Self::new(socket.into(), session), crate::Inbox::holding(unread))
+    ///
+    /// # Errors
+    /// If no descriptor is left.
+    pub fn from_stream(stream: tls::Stream) -> io::Result<(Self, crate::Inbox)> {
+        let (socket, session, unread) = stream.into_parts()?;
+        Ok((Self::new(socket.into(), session), crate::Inbox::holding(unread)))
     }
 
     /// The common name in the peer's verified certificate. `None` without TLS.
@@ -67,6 +70,12 @@ impl Socket {
 
     /// Ends the connection in both directions.
     pub fn shutdown(&self) {
+        if let Some(mut session) =
+            self.session.as_deref().map(lock).filter(|session| !session.is_handshaking())
+        {
+            session.close();
+            let _ = session.send(&mut Wire(self.as_fd()));
+        }
         let _ = rustix::net::shutdown(self, Shutdown::Both);
     }
 

@@ -105,7 +105,7 @@ fn records_of_every_size_arrive_whole_through_full_sockets() {
     let mut stream = site.connect();
     assert_eq!(client::call(&mut stream, 1, PROCEDURE, b"echo").unwrap(), b"hostecho");
     socket2::SockRef::from(stream.socket()).set_send_buffer_size(32 << 10).unwrap();
-    let (socket, mut inbox): (Socket, Inbox) = Socket::from_stream(stream);
+    let (socket, mut inbox): (Socket, Inbox) = Socket::from_stream(stream).unwrap();
     let mut outbox = Outbox::default();
     let sizes = [0, 1, 16_340, 16_384, 262_100, 262_144, 1 << 20].repeat(5);
     let payload = |xid: usize| (0..sizes[xid]).map(|at| (at % 251 + xid) as u8).collect::<Vec<u8>>();
@@ -136,7 +136,7 @@ fn records_of_every_size_arrive_whole_through_full_sockets() {
 #[test]
 fn unfinished_handshakes_and_records_block_nobody_and_end_with_their_sockets() {
     let site = Site::start(true);
-    let mut stalled = vec![site.socket(), site.socket(), site.connect().into_parts().0];
+    let mut stalled = vec![site.socket(), site.socket(), site.connect().into_parts().unwrap().0];
     stalled[1].write_all(&[0x16, 3, 1, 1, 0, 1]).unwrap();
     assert_eq!(client::call(&mut site.connect(), 1, PROCEDURE, b"echo").unwrap(), b"hostecho");
     site.wait_for_connections(3);
@@ -165,7 +165,7 @@ fn a_client_learns_why_the_server_refuses_it() {
 #[test]
 fn a_damaged_record_ends_the_connection() {
     let site = Site::start(true);
-    let mut socket = site.connect().into_parts().0;
+    let mut socket = site.connect().into_parts().unwrap().0;
     socket.write_all(&[&[0x17, 3, 3, 0, 32][..], &[7; 32]].concat()).unwrap();
     socket.read_to_end(&mut Vec::new()).unwrap();
     site.wait_for_connections(0);

@@ -91,6 +91,11 @@ impl Session {
         if is_whole { Ok(()) } else { Err(io::ErrorKind::WriteZero.into()) }
     }
 
+    /// Queues `close_notify`. OpenSSL logs an error for a connection that ends without it.
+    pub fn close(&mut self) {
+        self.connection.send_close_notify();
+    }
+
     /// Whether ciphertext waits for [`Self::send`].
     pub fn has_unsent(&self) -> bool {
         self.connection.wants_write()

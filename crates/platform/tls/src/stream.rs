@@ -95,8 +95,20 @@ impl Stream {
     }
 
     /// Takes the stream apart for non-blocking use: the socket, the session, and plaintext that was not read.
-    pub fn into_parts(self) -> (TcpStream, Option<Session>, Vec<u8>) {
-        (self.socket, self.session, self.unread)
+    ///
+    /// # Errors
+    /// If no descriptor is left.
+    pub fn into_parts(mut self) -> io::Result<(TcpStream, Option<Session>, Vec<u8>)> {
+        Ok((self.socket.try_clone()?, self.session.take(), std::mem::take(&mut self.unread)))
+    }
+}
+
+impl Drop for Stream {
+    fn drop(&mut self) {
+        if let Some(session) = self.session.as_mut().filter(|_| self.socket.set_nonblocking(true).is_ok()) {
+            session.close();
+            let _ = session.send(&mut self.socket);
+        }
     }
 }
 

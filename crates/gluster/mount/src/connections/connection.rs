@@ -79,7 +79,7 @@ impl Connection {
         reactor: &Arc<Reactor>,
         leasing: Option<Arc<Leasing>>,
     ) -> io::Result<Arc<Self>> {
-        let (socket, inbox): (Socket, Inbox) = Socket::from_stream(stream);
+        let (socket, inbox): (Socket, Inbox) = Socket::from_stream(stream)?;
         let session: Option<Session> = leasing.as_ref().map(|_| Session::default());
         let state = Mutex::new(State { session, inbox, ..State::default() });
         let connection =
