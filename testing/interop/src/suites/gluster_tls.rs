@@ -146,6 +146,10 @@ fn there_and_back() -> anyhow::Result<()> {
     site.run(Host::Server(0), "gluster hand-back")?;
     site.restart_glusterd(&[GlusterFs; 2])?;
     site.wait_until_connected()?;
+    site.exchange_files()?;
+    // After a restart, GlusterFS 11's glusterd hands out the ports of stopped bricks. With TLS, its client
+    // then never reconnects, also in a pool that Lockstep has not touched.
+    site.run(Host::Client, "umount /mnt/glusterfs")?;
     site.restart_with("gluster volume set v ssl.certificate-depth 2")?;
     site.exchange_files()
 }
