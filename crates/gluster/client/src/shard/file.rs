@@ -169,10 +169,8 @@ impl<'a> ShardedFile<'a> {
     /// Releases the size lock. Returns the file's attributes if the work under the lock was `done`.
     pub(super) async fn unlock(&self, locked: SizeLock<'_>, done: Result<(), Errno>) -> Result<Iatt, Errno> {
         let attributes: Iatt = self.attributes_of(&locked.base);
-        if self.state.note_unlocking(attributes.size, self.volume.transport().now().0) {
-            // The next holder would wait for the eager locks to time out, since no write here shows it waiting.
-            Box::pin(join(self.release_shards(), self.volume.release_eager_lock_of(self.inode))).await;
-        }
+        self.state.note_unlocking(attributes.size);
+        self.release_if_contended().await;
         self.volume.unlock_file(locked.lock).await;
         self.start_timer();
         done.map(|()| attributes)

@@ -107,11 +107,14 @@ impl FileState {
         }
     }
 
-    /// Records the size that this client leaves behind. Returns whether others have changed it recently.
-    pub(super) fn note_unlocking(&self, size: u64, now_s: u64) -> bool {
-        let fields: &mut Fields = &mut locked(&self.fields);
-        fields.left_size = Some(size);
-        now_s < fields.contended_until_s
+    /// Records the size that this client leaves behind.
+    pub(super) fn note_unlocking(&self, size: u64) {
+        locked(&self.fields).left_size = Some(size);
+    }
+
+    /// Whether other clients have changed the size recently.
+    pub(super) fn is_contended(&self, now_s: u64) -> bool {
+        now_s < locked(&self.fields).contended_until_s
     }
 
     /// Whether this client has held the size lock.

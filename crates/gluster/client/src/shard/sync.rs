@@ -36,11 +36,19 @@ impl Sharding {
 
 impl ShardedFile<'_> {
     /// Releases the eager locks on the shards that this client has written.
-    pub(super) async fn release_shards(&self) {
+    async fn release_shards(&self) {
         let cached = |index: u64| locked(&self.sharding.cache).peek(self.inode.gfid, index);
         let shards: Vec<Arc<Inode>> = self.state.take_written().into_iter().filter_map(cached).collect();
         for batch in shards.chunks(PARALLEL_MAX) {
             join_all(batch.iter().map(|shard| self.volume.release_eager_lock_of(shard))).await;
+        }
+    }
+
+    /// Releases this client's eager locks on the file's blocks while others are changing its size. The holder of
+    /// the size lock would otherwise wait for them to time out, since no further write here shows it waiting.
+    pub(super) async fn release_if_contended(&self) {
+        if self.state.is_contended(self.volume.transport().now().0) {
+            Box::pin(join(self.release_shards(), self.volume.release_eager_lock_of(self.inode))).await;
         }
     }
 

@@ -9,7 +9,7 @@ use gluster_format::rpc::Caller;
 
 use super::ShardedFile;
 use super::file::{Base, SizeLock};
-use super::format::{FILE_SIZE_MAX, Piece, indices, pieces};
+use super::format::{FILE_SIZE_MAX, Piece, SHARD_DIRECTORY, indices, pieces};
 use super::shards::{BlockOperation, PARALLEL_MAX, all};
 use super::state::Delayed;
 use crate::handle::{O_APPEND, O_DSYNC};
@@ -110,6 +110,10 @@ impl ShardedFile<'_> {
         contents: Contents<'_>,
     ) -> Result<(), Errno> {
         let block_size: u64 = self.hint.block_size;
+        if locked.base.geometry.size == 0 {
+            // Upstream creates the directory at the first write. A write that needs it reports any error.
+            let _ = Box::pin(self.sharding.directory(SHARD_DIRECTORY, true)).await;
+        }
         self.volume.check_file_lock(&locked.lock)?;
         if let Contents::Space(_) = contents {
             self.grow(locked, (range.end - 1) / block_size * block_size).await?;
@@ -137,6 +141,7 @@ impl ShardedFile<'_> {
             let (has_grown, base): (Result<bool, Errno>, Result<Base, Errno>) =
                 join(self.fill(caller, &range, contents), self.base()).await;
             self.start_timer();
+            self.release_if_contended().await;
             let (has_grown, base): (bool, Base) = (has_grown?, base?);
             is_filled = range.end <= base.geometry.agreed_size;
             // A block that grows may just have been cut by a truncation that has yet to store the size.

@@ -13,6 +13,10 @@ use crate::sync::locked;
 /// of blocked lock requests.
 const COUNTS: &str = "lockstep.counts";
 
+/// The virtual xattrs that report an inode's gfid, after which its shards are named.
+const GFID: &str = "glusterfs.gfid";
+const GFID_AS_TEXT: &str = "glusterfs.gfid.string";
+
 /// The prefix of the xattrs that hold POSIX ACLs.
 const ACL_PREFIX: &[u8] = b"system.posix_acl_";
 
@@ -55,6 +59,10 @@ impl Handler {
             }
             Operation::Getxattr(args, name) if name == crate::health::XATTR => {
                 sized(crate::health::of(volume, &self.findings()).into_bytes(), args.size)
+            }
+            Operation::Getxattr(args, name) if name == GFID => sized(inode.gfid.to_vec(), args.size),
+            Operation::Getxattr(args, name) if name == GFID_AS_TEXT => {
+                sized(uuid::Uuid::from_bytes(inode.gfid).to_string().into_bytes(), args.size)
             }
             Operation::Getxattr(args, name) if name == COUNTS => {
                 let (requests, calls) = (self.traffic.requests(), self.connections.calls());
