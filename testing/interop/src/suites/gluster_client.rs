@@ -8,6 +8,7 @@ mod migration;
 mod mounting;
 mod rebalance;
 mod settings;
+mod sharding;
 mod workloads;
 
 use std::path::Path;
@@ -95,6 +96,7 @@ pub fn run(selection: &Selection) -> anyhow::Result<bool> {
             .chain(healing::SCENARIOS)
             .chain(layouts::SCENARIOS)
             .chain(rebalance::SCENARIOS)
+            .chain(sharding::SCENARIOS)
             .chain(CASES)
             .collect(),
         selection,

@@ -36,7 +36,7 @@ fn kill_brick(pool: &Pool, path: &str) -> anyhow::Result<()> {
     pool.run(0, &format!("kill -9 $({row} | sed -n 's/^Pid *: //p')")).map(drop)
 }
 
-/// Tests that a live mount refuses I/O when sharding is switched on, and recovers when it is switched off
+/// Tests that a live mount refuses I/O when compression is switched on, and recovers when it is switched off
 /// again.
 fn unservable() -> anyhow::Result<()> {
     let pool = start_pool(&[GlusterFs; 2])?;
@@ -45,11 +45,12 @@ fn unservable() -> anyhow::Result<()> {
     std::thread::scope(|scope| {
         let checks = scope.spawn(|| call(&pool, "unservable_volfile"));
         for value in ["on", "off"] {
-            while !checks.is_finished() && pool.run_at_client(&format!("test -e /run/shard-{value}")).is_err()
+            while !checks.is_finished()
+                && pool.run_at_client(&format!("test -e /run/compression-{value}")).is_err()
             {
                 std::thread::sleep(std::time::Duration::from_millis(100));
             }
-            gluster(&pool, &format!("set v features.shard {value}"))?;
+            gluster(&pool, &format!("set v network.compression {value}"))?;
         }
         checks.join().expect("no panic")
     })

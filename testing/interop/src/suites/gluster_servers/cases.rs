@@ -38,19 +38,22 @@ const SHOWN: usize = 12;
 
 macro_rules! cases {
     ($($name:literal)*) => {
-        &[$(Scenario {
+        /// The name and text of each script in `cases/`.
+        pub const SCRIPTS: &[(&str, &str)] = &[$(($name, include_str!(concat!("cases/", $name, ".sh")))),*];
+
+        /// One scenario per script.
+        pub const CASES: &[Scenario<GlusterContext>] = &[$(Scenario {
             name: $name,
             quick: false,
             needs: NEEDS,
             run: |context: &mut GlusterContext| {
                 Volumes::of(context)?.compare($name, include_str!(concat!("cases/", $name, ".sh")))
             },
-        }),*]
+        }),*];
     };
 }
 
-/// One scenario per script in `cases/`.
-pub const CASES: &[Scenario<GlusterContext>] = cases![
+cases![
     "create" "rename" "rename-flags" "hard-links" "symlinks" "names" "deep-paths" "unlink" "directory-in-use"
     "modes" "modes-of-a-user" "groups" "owners" "times" "xattrs" "access-lists" "append" "sparse" "truncate"
     "fallocate" "read-write" "open-flags" "direct-io" "mapped" "copy-range" "many-entries" "directory-links"
@@ -66,6 +69,10 @@ pub struct Volumes {
 }
 
 impl Volumes {
+    pub const fn new(ours: Volume, originals: Volume) -> Self {
+        Self { ours, originals }
+    }
+
     /// Starts two test volumes that the GlusterFS client mounts, one on Lockstep's servers and one on
     /// GlusterFS's.
     pub fn of_servers() -> anyhow::Result<Self> {
@@ -92,7 +99,8 @@ impl Volumes {
         context.volumes.as_ref().ok_or_else(|| anyhow::anyhow!("no volumes"))
     }
 
-    fn compare(&self, name: &str, script: &str) -> anyhow::Result<()> {
+    /// Runs a script in a new directory `name` of both volumes, and compares the output.
+    pub fn compare(&self, name: &str, script: &str) -> anyhow::Result<()> {
         let expected = transcript(&self.originals.mount().join(name), script)?;
         let found = transcript(&self.ours.mount().join(name), script)?;
         let is_fault = |line: &str| line.starts_with(FAULT);

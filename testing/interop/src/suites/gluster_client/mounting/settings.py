@@ -11,14 +11,14 @@ def unservable_volfile():
     cached, locked = os.open(place / 'f', os.O_RDONLY), os.open(place / 'lock', os.O_RDWR | os.O_CREAT)
     fcntl.lockf(locked, fcntl.LOCK_EX)
     assert os.pread(cached, 9, 0) == b'text'
-    Path('/run/shard-on').touch()
-    until(lambda: 'features.shard (features/shard) is unsupported' in health(place))
+    Path('/run/compression-on').touch()
+    until(lambda: 'network.compression (features/cdc) is unsupported' in health(place))
     def is_held():
         for call in [lambda: os.pread(cached, 9, 0), lambda: os.write(locked, b'x'), lambda: os.listdir(place),
                      lambda: os.stat(place / 'f'), lambda: open(place / 'new', 'w')]:
             assert error(call) == errno.EIO
         said = status()
-        assert 'setting-held' in said and 'features/shard' in said, said
+        assert 'setting-held' in said and 'features/cdc' in said, said
     is_held()
     kill(place)
     is_held()
@@ -27,8 +27,8 @@ def unservable_volfile():
     until(lambda: health(spare) != 'healthy')
     sh(f'umount {spare}')
     code, said = refused(f'mount -t glusterfs {SERVER}:/v {spare}')
-    assert code == 32 and 'features.shard (features/shard) is unsupported' in said, said
-    Path('/run/shard-off').touch()
+    assert code == 32 and 'network.compression (features/cdc) is unsupported' in said, said
+    Path('/run/compression-off').touch()
     until(lambda: health(place) == 'healthy')
     assert os.pread(cached, 9, 0) == b'text' and os.write(locked, b'x') == 1
     assert is_locked(mount('spare') / 'lock', 0)

@@ -1,0 +1,80 @@
+//! Tests sharded volumes beside upstream's client. The checks are Python functions in `sharding/`, which run on
+//! one server that has all bricks and mounts.
+
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+
+use super::ours;
+use crate::lockstep;
+use crate::scenario::{Need, Scenario};
+use crate::suites::gluster_servers::Implementation::{self, GlusterFs, Lockstep};
+use crate::suites::gluster_servers::cases::{self, Volumes};
+use crate::suites::gluster_servers::volume::{Setup, Volume};
+use crate::suites::gluster_servers::{GlusterContext, Pool};
+
+const NEEDS: &[Need] = &[Need::All(cases::NEEDS), Need::Program("qemu-img"), Need::Program("qemu-io")];
+
+/// The time limit for one check, generous enough for a busy machine.
+const TIMEOUT: Duration = Duration::from_secs(900);
+
+const CHECKS: &str = concat!(
+    include_str!("mounting/prelude.py"),
+    include_str!("sharding/stage.py"),
+    include_str!("sharding/files.py"),
+    include_str!("sharding/clients.py"),
+    include_str!("sharding/images.py"),
+    "globals()[sys.argv[1].replace('-', '_')]()"
+);
+
+macro_rules! checks {
+    ($($name:literal $is_quick:literal,)*) => {
+        &[
+            Scenario { name: "sharded-posix-cases", quick: false, needs: NEEDS, run: |_| posix_cases(GlusterFs) },
+            Scenario { name: "sharded-posix-cases-on-ours", quick: false, needs: NEEDS, run: |_| posix_cases(Lockstep) },
+        $(
+            Scenario { name: concat!("sharded-", $name), quick: false, needs: NEEDS, run: |_| check(GlusterFs, $name) },
+            Scenario { name: concat!("sharded-", $name, "-on-ours"), quick: $is_quick, needs: NEEDS, run: |_| check(Lockstep, $name) },
+        )*]
+    };
+}
+
+pub const SCENARIOS: &[Scenario<GlusterContext>] = checks![
+    "same-bricks" true,
+    "random-operations" false,
+    "deletion" false,
+    "damage" false,
+    "writers-at-once" false,
+    "page-caches" false,
+    "switched-on" false,
+    "daemon-killed" false,
+    "qcow2-image" false,
+];
+
+fn check(servers: Implementation, name: &str) -> anyhow::Result<()> {
+    let script: tempfile::NamedTempFile = tempfile::NamedTempFile::new()?;
+    std::fs::write(script.path(), CHECKS)?;
+    let (script, lockstep) = (script.path().display(), lockstep::path());
+    let line: String = format!("python3 -u {script} {name} {} {servers:?}", lockstep.display());
+    let pool: Pool = Pool::start(&[servers])?;
+    let outcome = pool.finish_within(0, &line, TIMEOUT)?;
+    print!("{}", outcome.stdout);
+    let logs = || pool.run(0, "grep -E ' (WARN|ERROR) ' /var/log/glusterfs/*.log | tail").unwrap_or_default();
+    ensure!(outcome.status == Some(0), "{}{}", outcome.stderr, logs());
+    Ok(())
+}
+
+/// Runs the comparison cases on a sharded volume. They must give what upstream gives without sharding.
+fn posix_cases(servers: Implementation) -> anyhow::Result<()> {
+    let options: &[(&str, &str, &str)] = &[("features/shard", "shard-block-size", "4MB")];
+    let volumes: Volumes = Volumes::new(
+        Volume::start_with(&[servers; 2], Setup { options, is_bare: true, ..ours() })?,
+        Volume::start_with(&[GlusterFs; 2], Setup { is_bare: true, ..Setup::default() })?,
+    );
+    let compare =
+        |(name, script): &(&str, &str)| volumes.compare(name, script).context(name.to_string()).err();
+    let failures: Vec<String> =
+        cases::SCRIPTS.iter().filter_map(compare).map(|why| format!("{why:#}")).collect();
+    ensure!(failures.is_empty(), "{}", failures.join("\n"));
+    Ok(())
+}
