@@ -2,7 +2,7 @@
 
 use gluster_api::rebalance::{RebalanceMode, RemovalStep};
 use gluster_api::{HealFeature, Refusal, Volume, VolumeState};
-use gluster_conf::options::OP_VERSION_11;
+use gluster_conf::options::{OP_VERSION_11, Release};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -193,9 +193,11 @@ impl Pool {
         if self.peer_named(name).is_some() {
             return Ok(());
         }
+        let release: Release = self.release();
         let peer = self.peers.iter_mut().find(|peer| peer.id == id);
         let peer = peer.ok_or_else(|| Refusal(format!("{name} is not part of cluster")))?;
-        peer.names.push(name.to_owned());
+        // GlusterFS 11 makes the latest name the primary one.
+        peer.names.insert(if release == Release::V11 { 0 } else { peer.names.len() }, name.to_owned());
         Ok(())
     }
 

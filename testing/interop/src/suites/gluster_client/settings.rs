@@ -213,7 +213,12 @@ fn df_with_quota() -> anyhow::Result<()> {
 
 /// Mounts from servers, backup servers and bricks that have only IPv6 addresses. The client's own address
 /// serves as a dead server.
+///
+/// GlusterFS 11 takes the last group of a server's address for a port. The test checks that its bricks and its
+/// client fail for that reason, and gives them a host name instead.
 fn ipv6(servers: Implementation) -> anyhow::Result<()> {
+    const ADD_NAME: &str = "echo fd00::1 six >> /etc/hosts";
+    let needs_name: bool = super::super::gluster_servers::version::major()? >= 11;
     let pool = Pool::start(&[servers])?;
     pool.stop_glusterd(0)?;
     pool.run(
@@ -222,7 +227,16 @@ fn ipv6(servers: Implementation) -> anyhow::Result<()> {
         sed -i '/address-family/d; /end-volume/i option transport.address-family inet6' /etc/glusterfs/glusterd.vol",
     )?;
     pool.start_glusterd(0, servers)?;
-    gluster(&pool, "create v fd00::1:/srv/a force")?;
+    pool.run(0, ADD_NAME)?;
+    pool.run_at_client(ADD_NAME)?;
+    if needs_name && servers == GlusterFs {
+        gluster(&pool, "create literal fd00::1:/srv/literal force")?;
+        pool.run(
+            0,
+            "! gluster volume start literal && grep -q 'host fd00:$' /var/log/glusterfs/bricks/*literal.log",
+        )?;
+    }
+    gluster(&pool, &format!("create v {}:/srv/a force", if needs_name { "six" } else { "fd00::1" }))?;
     gluster(&pool, "start v")?;
     pool.run_at_client("ip addr add fd00::100/64 dev eth2 nodad; mkdir /mnt/v")?;
     let ours = format!("{} mount.glusterfs", lockstep::path().display());
@@ -232,15 +246,22 @@ fn ipv6(servers: Implementation) -> anyhow::Result<()> {
         ("fd00::100", format!("{family},backup-volfile-servers=[fd00::100]:[fd00::1]"), true),
         ("fd00::100", format!("{family},backupvolfile-server=fd00::1"), true),
         ("fd00::100,fd00::1", family.to_owned(), true),
+        ("six", family.to_owned(), true),
         ("[fd00::1]", "rw".to_owned(), false),
         ("fd00::100", "backup-volfile-servers=fd00::1".to_owned(), false),
     ] {
         for helper in [&*ours].into_iter().chain(is_original_too.then_some("/sbin/mount.glusterfs")) {
             let mount = format!("{helper} '{source}:/v' /mnt/v -o '{options}'");
+            if needs_name && helper != ours && source != "six" {
+                pool.run_at_client(&format!(
+                    ": > /var/log/glusterfs/mnt-v.log; ! {mount} && grep -q 'host fd00:$' /var/log/glusterfs/mnt-v.log"
+                ))?;
+                continue;
+            }
             pool.run_at_client(&format!(
                 "{mount} && mountpoint /mnt/v && echo line >> /mnt/v/f && umount /mnt/v"
             ))?;
         }
     }
-    pool.run(0, "[ $(wc -l < /srv/a/f) = 10 ]").map(drop)
+    pool.run(0, &format!("[ $(wc -l < /srv/a/f) = {} ]", if needs_name { 8 } else { 12 })).map(drop)
 }
