@@ -139,7 +139,7 @@ const DAEMON: &[KeyRow] = &[
     ("transport.socket.bind-address", Implemented, &[]),
     ("transport.socket.ssl-enabled", Implemented, &[]),
     ("transport.socket.ssl-*", Implemented, &[]),
-    ("transport.address-family", NoEffect("glusterd listens on IPv4 and IPv6"), &[]),
+    ("transport.address-family", Implemented, &[]),
     ("transport.rdma.*", NO_RDMA, &[]),
     ("transport-type", NO_RDMA, &[]),
     ("transport.*", class::CONNECTIONS, &[]),

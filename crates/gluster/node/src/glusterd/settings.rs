@@ -34,6 +34,8 @@ pub struct Settings {
     pub tls_options: Vec<(String, String)>,
     /// Whether `glusterd` uses TLS, with those options.
     pub tls: ManagementTls,
+    /// `transport.address-family` is `inet6`: new volumes get that option. `glusterd` listens on both families.
+    pub prefers_ipv6: bool,
     /// The options that Lockstep does not support.
     pub findings: Vec<Finding>,
 }
@@ -50,6 +52,7 @@ impl Default for Settings {
             brick_ports: (49152, 60999),
             tls_options: Vec::new(),
             tls: ManagementTls::default(),
+            prefers_ipv6: false,
             findings: Vec::new(),
         }
     }
@@ -89,6 +92,7 @@ impl Settings {
             "logging-directory" => self.logs = value.into(),
             "glusterd-sockfile" => self.socket = value.into(),
             "transport.socket.listen-port" => self.port = port()?,
+            "transport.address-family" => self.prefers_ipv6 = value.eq_ignore_ascii_case("inet6"),
             "base-port" => self.brick_ports.0 = port()?,
             "max-port" => self.brick_ports.1 = port()?,
             "transport.socket.bind-address" => {

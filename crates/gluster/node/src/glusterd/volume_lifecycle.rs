@@ -29,7 +29,7 @@ impl Glusterd {
         let bricks = self.resolve(pool, bricks)?;
         let id = Uuid::new_v4();
         let new = NewVolume {
-            name,
+            name: name.clone(),
             id,
             geometry,
             bricks: bricks.clone(),
@@ -37,7 +37,13 @@ impl Glusterd {
             password: Uuid::new_v4().to_string(),
             force,
         };
-        self.propose_with_brick_paths(pool, Change::Create(Box::new(new)), &bricks, id, force)
+        self.propose_with_brick_paths(pool, Change::Create(Box::new(new)), &bricks, id, force)?;
+        if !self.settings.prefers_ipv6 {
+            return Ok(());
+        }
+        // GlusterFS's clients resolve the bricks' names only in the family that the volfile has.
+        let options = vec![("transport.address-family".to_owned(), "inet6".to_owned())];
+        self.commit(Change::Set { volume: name, options })
     }
 
     /// Prepares the directories of new bricks on their servers, then commits `change` to the pool's
