@@ -211,6 +211,7 @@ impl Glusterd {
                     volume.geometry.keyword()
                 ));
             }
+            self.check_dispensable(volume, set, &volume.bricks[index])?;
         }
         let request = PeerRequest::SwitchBrick {
             volume: name.clone(),
@@ -234,7 +235,8 @@ impl Glusterd {
         let brick = volume.bricks.iter().find(|brick| brick.server == self.id && brick.path == path);
         let brick = brick.ok_or_else(|| Refusal(format!("{path} is not a brick of volume {name}")))?;
         let missed = pending_heals(path);
-        if missed > 0 && !force {
+        // The index of a disperse brick also lists the files that are being written.
+        if missed > 0 && !force && !volume.is_dispersed() {
             return Refusal::new(format!(
                 "{missed} files wait to be healed from {brick}: wait until 'gluster volume heal {name} info' has none, or use 'force'"
             ));

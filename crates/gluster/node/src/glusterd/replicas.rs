@@ -183,6 +183,19 @@ impl Glusterd {
         }
     }
 
+    /// Refuses if files of a dispersed volume would lack fragments while `brick` restarts.
+    pub(super) fn check_dispensable(
+        &self,
+        volume: &Volume,
+        set: &[Brick],
+        brick: &Brick,
+    ) -> Result<(), Refusal> {
+        let Some(needed) = volume.geometry.data_bricks() else { return Ok(()) };
+        self.check_fragments(volume, &self.inspect(volume, set), &[brick], needed).map_err(|hazard| {
+            Refusal(format!("{brick} is needed: {}. Wait for self-heal, or use 'force'", hazard.reason))
+        })
+    }
+
     /// Repeats [`Self::check_copies`] after [`Self::with_stopped_bricks`] has stopped the bricks. Does not
     /// wait, because nothing can be healed from them now.
     pub(super) fn recheck_copies(

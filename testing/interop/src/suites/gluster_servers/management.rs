@@ -40,12 +40,14 @@ pub fn needed_fragments_stay() -> anyhow::Result<()> {
         )
     };
 
+    // The client updates versions only when it releases its locks.
+    pool.wait_for(2, "! ls /srv/b/.glusterfs/indices/xattrop | grep -v xattrop")?;
     pool.run(2, KILL_BRICK)?;
     let sum: String = pool
         .run_at_client("seq 100000 | dd of=/mnt/v/d/f conv=notrunc,fsync status=none; md5sum < /mnt/v/d/f")?;
     pool.wait_for(0, "[ \"$(ls /srv/b/.glusterfs/indices/xattrop | grep -v xattrop)\" ]")?;
     expect_refusal(&pool, &replace(1), "gluster-02-servers:/srv/b is not running")?;
-    pool.run_at_client("umount /mnt/v")?;
+    pool.run_at_client("sleep 2; umount /mnt/v")?;
     pool.run(0, &format!("{VOLUME} start v force"))?;
     let stale: &str = "fewer than 2 current fragments of /d/f";
     expect_refusal(&pool, &replace(1), stale)?;
