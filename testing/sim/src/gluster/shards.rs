@@ -72,7 +72,14 @@ impl World {
                 found.extend(internal_files(image).map(|it| (brick, it.file, it.index)));
             });
         }
+        let markers: Vec<Id> = found.iter().filter(|it| it.2.is_none()).map(|it| it.1).collect();
         found.retain(|(_, file, index)| {
+            // A listing may miss a marker whose creation or removal was interrupted. No shard depends on it.
+            let is_partial: bool =
+                markers.iter().filter(|other| *other == file).count() < self.shape.replicas();
+            if index.is_none() && self.had_fault && is_partial {
+                return false;
+            }
             // A marker waits as long as a brick has the file, which an interrupted removal may have left there.
             if index.is_none() && self.is_remnant(*file) && sizes.contains_key(file) {
                 return false;
