@@ -245,6 +245,10 @@ impl ShardedFile<'_> {
         range_at(size, 0)?;
         let mut locked: SizeLock<'_> = self.lock().await?;
         let done: Result<(), Errno> = self.resize(caller, &mut locked, size).await;
+        // Cutting the base file has changed its times, and the kernel caches the attributes that are returned.
+        if let Ok(base) = self.base().await {
+            locked.base = base;
+        }
         self.unlock(locked, done).await
     }
 

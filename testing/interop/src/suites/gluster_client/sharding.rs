@@ -64,12 +64,12 @@ fn check(servers: Implementation, name: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Runs the comparison cases on a sharded volume. They must give what upstream gives without sharding.
+/// Runs the comparison cases on sharded volumes.
 fn posix_cases(servers: Implementation) -> anyhow::Result<()> {
     let options: &[(&str, &str, &str)] = &[("features/shard", "shard-block-size", "4MB")];
     let volumes: Volumes = Volumes::new(
         Volume::start_with(&[servers; 2], Setup { options, is_bare: true, ..ours() })?,
-        Volume::start_with(&[GlusterFs; 2], Setup { is_bare: true, ..Setup::default() })?,
+        Volume::start_with(&[GlusterFs; 2], Setup { options, is_bare: true, ..Setup::default() })?,
     );
     let compare =
         |(name, script): &(&str, &str)| volumes.compare(name, script).context(name.to_string()).err();

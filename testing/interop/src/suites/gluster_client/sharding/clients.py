@@ -52,6 +52,10 @@ def page_caches():
         os.pwrite(file.fileno(), b'copied', BLOCK)
         os.utime(file.fileno(), (7, 7))
     assert os.stat(mount_real('fresh') / 'f').st_mtime == 7
+    write(reader / 'small', 0, b'text')
+    before = os.stat(reader / 'small').st_mtime_ns
+    os.truncate(reader / 'small', 0)
+    assert os.stat(reader / 'small').st_mtime_ns > before
 
 def switched_on():
     """Each file keeps the block size, or the lack of one, with which it was created."""
