@@ -1,7 +1,7 @@
 //! Directory listings: READDIR and READDIRP.
 
 use std::ops::ControlFlow;
-use std::sync::PoisonError;
+use std::sync::{Arc, PoisonError};
 
 use gluster_format::dict::Dict;
 use gluster_format::fop::{Entry, EntryPlus, Listing, ReadDir};
@@ -40,7 +40,7 @@ impl Brick {
         call: &Call<'_>,
         request: &ReadDir<'_>,
     ) -> Outcome<Listing<Entry<'static>>> {
-        let file = call.client.fd_table.get(request.fd)?;
+        let file = self.listed_directory(call, request)?;
         let mut batch = entries(&file, request.offset, request.size as usize)?;
         let errno = batch.errno();
         let count = batch.entries.len();
@@ -59,7 +59,7 @@ impl Brick {
         call: &Call<'_>,
         request: &ReadDir<'_>,
     ) -> Outcome<Listing<EntryPlus<'static>>> {
-        let file = call.client.fd_table.get(request.fd)?;
+        let file = self.listed_directory(call, request)?;
         let batch = entries(&file, request.offset, request.size as usize)?;
         let errno = batch.errno();
         let entries: Vec<_> = batch
@@ -70,6 +70,19 @@ impl Brick {
             .collect();
         let count = entries.len();
         Ok(Success { errno, ..Success::from(Listing(entries)).with_op_ret(count) })
+    }
+
+    /// The open directory that a request names. With an anonymous descriptor, through which upstream's client
+    /// lists the markers of removed sharded files, the directory is opened for this call only.
+    fn listed_directory(&self, call: &Call<'_>, request: &ReadDir<'_>) -> rustix::io::Result<Arc<OpenFile>> {
+        if request.fd != gluster_format::fop::ANONYMOUS_FD {
+            return call.client.fd_table.get(request.fd);
+        }
+        let object: Object = self.directory(&request.gfid)?.object();
+        let directory = object.pin()?;
+        let _credentials = crate::credentials::CredentialsGuard::assume(call.caller);
+        let fd = directory.open(rustix::fs::OFlags::RDONLY | rustix::fs::OFlags::DIRECTORY)?;
+        Ok(Arc::new(OpenFile { gfid: request.gfid, fd, is_directory: true, listing: ().into() }))
     }
 
     fn kind_of_gfid(&self, name: &[u8]) -> u32 {
