@@ -1,5 +1,5 @@
-//! The heal index (`features/index`): one entry, named by gfid, for each inode whose AFR changelog is not
-//! zero.
+//! The heal index (`features/index`): one entry, named by gfid, for each inode whose AFR changelog or
+//! dispersal dirty mark is not zero.
 //!
 //! Self-heal daemons read the index through virtual directories, which get new random gfids each time the
 //! brick starts.
@@ -21,6 +21,9 @@ use crate::handle::{HandleTree, is_valid_name};
 /// The directory below a brick's `.glusterfs` that holds the heal index.
 const INDEX_DIRECTORY: &str = "indices";
 
+/// The dirty mark of dispersed volumes (`xattrop64-watchlist`).
+const DISPERSE_DIRTY: &[u8] = b"trusted.ec.dirty";
+
 /// How many virtual gfids of `entry-changes` subdirectories are cached between a self-heal daemon's LOOKUP
 /// and its READDIR.
 const LOOKED_UP_MAX: NonZeroUsize = NonZeroUsize::new(4096).expect("the constant is nonzero");
@@ -35,7 +38,7 @@ const MODE_000: Mode = Mode::empty();
 /// One of the three subdirectories of a brick's heal index, `.glusterfs/indices`.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum IndexKind {
-    /// `xattrop`: inodes whose changelog blames another brick.
+    /// `xattrop`: inodes whose changelog blames another brick, and the dirty inodes of a dispersed volume.
     Pending,
     /// `dirty`: inodes with a transaction that has started and not completed on all bricks.
     Dirty,
@@ -184,6 +187,7 @@ impl Index {
     fn kind_of_xattr(&self, key: &[u8]) -> Option<IndexKind> {
         match key {
             b"trusted.afr.dirty" => Some(IndexKind::Dirty),
+            DISPERSE_DIRTY => Some(IndexKind::Pending),
             key if key.starts_with(self.pending_prefix.as_bytes()) => Some(IndexKind::Pending),
             _ => None,
         }
@@ -257,7 +261,7 @@ impl Index {
             let change = change.as_bytes().unwrap_or_default();
             let value = values.get(key).and_then(Value::as_bytes).unwrap_or_default();
             let mut counts = change.chunks(4).zip(value.chunks(4));
-            self.kind_of_xattr(key) == Some(IndexKind::Pending)
+            key.starts_with(self.pending_prefix.as_bytes())
                 && counts.any(|(change, value)| change != [0; 4] && change == value)
         })
     }

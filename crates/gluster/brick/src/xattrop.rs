@@ -1,4 +1,4 @@
-//! XATTROP: atomic addition to arrays of counters in xattrs. AFR keeps its changelogs this way.
+//! XATTROP: atomic addition to arrays of counters in xattrs. AFR's changelogs and dispersal's versions are such counters.
 
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{FXattrOp, Values, XattrOp};
@@ -67,6 +67,8 @@ impl Brick {
                 // power failure, the other brick's stale copy would look just as good.
                 self.tree.sync_inode(object)?;
                 self.invalidate_others(call.client.id, gfid, UP_INVAL_ATTR, &Iatt::default(), &[]);
+            } else if request_xdata.contains(brick::SYNC_XATTROP) {
+                self.tree.sync_inode(object)?;
             }
         }
         let mut xdata = if request_xdata.is_absent { Dict::ABSENT } else { Dict::default() };

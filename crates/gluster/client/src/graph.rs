@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use gluster_format::volfile::{self, Volume};
 
+use crate::disperse::DisperseOptions;
 use crate::hash::NameHash;
 use crate::shard::{self, ShardOptions};
 
@@ -33,7 +34,7 @@ pub struct Graph {
     pub(crate) shard: Option<ShardOptions>,
 }
 
-/// A child of DHT: a replica set or a single brick.
+/// A child of DHT: a replica set, a disperse set or a single brick.
 #[derive(Clone, Debug, Default)]
 pub struct Subvolume {
     /// The name by which link files refer to this subvolume.
@@ -49,8 +50,17 @@ pub struct Subvolume {
     pub has_strict_locks: bool,
     /// The `cluster/replicate` translator; empty for a single brick.
     pub replicate: Volume,
+    /// The options of `cluster/disperse`, if this is a disperse set.
+    pub(crate) disperse: Option<DisperseOptions>,
     /// The xattrs that the layer above DHT needs from every LOOKUP and READDIRP.
     pub(crate) requested_xattrs: &'static [&'static str],
+}
+
+impl Subvolume {
+    /// A disperse set as DHT sees it.
+    pub(crate) fn as_one_brick(&self) -> Self {
+        Self { bricks: vec![0], disperse: None, ..self.clone() }
+    }
 }
 
 /// Why this client cannot use a volfile.
@@ -159,11 +169,21 @@ impl Graph {
         self.shard.is_some()
     }
 
+    /// Whether the subvolumes are disperse sets.
+    pub fn is_dispersed(&self) -> bool {
+        self.subvolumes.first().is_some_and(|subvolume| subvolume.disperse.is_some())
+    }
+
     fn add(&mut self, named: Node<'_>) -> Result<(), Unsupported> {
         let node: Node<'_> = named.effective()?;
         let (name, alias) = (node.volume.name.clone(), named.volume.name.clone());
         let mut subvolume = Subvolume { name, alias, ..Subvolume::default() };
+        let is_dispersed: bool = node.volume.kind == "cluster/disperse";
         let bricks: Vec<Node<'_>> = match &*node.volume.kind {
+            _ if !self.subvolumes.is_empty() && is_dispersed != self.is_dispersed() => {
+                return Err(node.unsupported());
+            }
+            "cluster/disperse" => node.children()?,
             "protocol/client" => vec![node],
             "cluster/replicate" if node.volume.get("thin-arbiter").is_some() => {
                 return Err(Unsupported::Option("thin-arbiter"));
@@ -183,6 +203,9 @@ impl Graph {
             subvolume.has_strict_locks |= brick.volume.flag("strict-locks") == Some(true);
             subvolume.bricks.push(self.bricks.len());
             self.bricks.push(brick.volume.clone());
+        }
+        if is_dispersed {
+            subvolume.disperse = Some(DisperseOptions::read(node.volume, subvolume.has_strict_locks)?);
         }
         self.subvolumes.push(subvolume);
         Ok(())
@@ -275,6 +298,19 @@ mod tests {
         assert_eq!(refused.unwrap_err(), Unsupported::Option("shard-block-size"));
         let below = read(&["s features/shard subvolumes b", "dht cluster/distribute subvolumes a s"]);
         assert_eq!(below.unwrap_err(), Unsupported::Kind { kind: "features/shard".into(), name: "s".into() });
+    }
+
+    #[test]
+    fn a_disperse_set_needs_a_redundancy_that_fits_and_no_other_kind_of_sibling() {
+        let set =
+            |redundancy: u32| format!("ec cluster/disperse option redundancy {redundancy} subvolumes a b c");
+        assert!(read(&["c protocol/client", &set(1)]).unwrap().is_dispersed());
+        assert_eq!(read(&["c protocol/client", &set(2)]).unwrap_err(), Unsupported::Option("redundancy"));
+        let mixed = read(&["c protocol/client", &set(1), "dht cluster/distribute subvolumes a ec"]);
+        assert_eq!(
+            mixed.unwrap_err(),
+            Unsupported::Kind { kind: "cluster/disperse".into(), name: "ec".into() }
+        );
     }
 
     #[test]

@@ -1,9 +1,10 @@
-//! The client side of a GlusterFS volume: sharding, distribution (DHT), replication (AFR), self-heal and
-//! rebalance.
+//! The client side of a GlusterFS volume: sharding, distribution (DHT), replication (AFR), dispersal,
+//! self-heal and rebalance.
 //!
 //! A mount calls a [`FileSystem`], which splits large files into shards if the volume is sharded. Below it, a
 //! [`Volume`] hashes names to subvolumes (upstream's `cluster/distribute`). Each subvolume is a replica set
-//! of one or more bricks (`cluster/replicate`). Operations are `async` functions. The crate does no I/O
+//! of one or more bricks (`cluster/replicate`), or a disperse set that looks like one brick (`cluster/disperse`).
+//! Operations are `async` functions. The crate does no I/O
 //! itself: RPC, time, randomness and task spawning come from a [`Transport`], which the mount and the
 //! simulation implement.
 //!
@@ -15,13 +16,16 @@
 mod brick_set;
 mod connection_snapshot;
 mod dht_options;
+mod disperse;
 mod errno;
 mod file_system;
 mod graph;
 mod handle;
 mod hash;
+mod healer_client;
 mod inode;
 mod layout;
+mod lock_ranges;
 mod quorum;
 mod replicate;
 mod session;

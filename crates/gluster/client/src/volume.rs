@@ -43,6 +43,7 @@ use gluster_format::rpc::{CallTime, Caller};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::dht_options::DhtOptions;
+use crate::disperse::{Dispersal, DisperseSet};
 use crate::graph::{Graph, Subvolume};
 use crate::inode::{Inode, InodeTable};
 use crate::layout::Layout;
@@ -80,6 +81,8 @@ const DIRECTORY_BLOCKS: u64 = 8;
 pub struct Volume {
     transport: Arc<dyn Transport>,
     subvolumes: Vec<Arc<Replicate>>,
+    /// The layer below, if the volume is dispersed. Each of `subvolumes` is then one of its bricks.
+    dispersal: Option<Arc<Dispersal>>,
     inodes: InodeTable,
     options: DhtOptions,
     usage: disk_usage::UsageCache,
@@ -90,20 +93,44 @@ impl Volume {
     /// Creates the volume that `graph` describes. `bricks` maps each brick of the graph to its transport
     /// number.
     pub fn new(graph: &Graph, bricks: &[usize], transport: Arc<dyn Transport>) -> Self {
+        let dispersal: Option<Arc<Dispersal>> = Dispersal::new(graph, bricks, &transport);
         let replicate = |(at, subvolume): (usize, &Subvolume)| {
-            Arc::new_cyclic(|this| {
-                Replicate::new(at, subvolume, bricks, Arc::clone(&transport), this.clone())
+            Arc::new_cyclic(|this| match &dispersal {
+                Some(dispersal) => Replicate::new(
+                    at,
+                    &subvolume.as_one_brick(),
+                    &[at],
+                    Arc::clone(dispersal) as _,
+                    this.clone(),
+                ),
+                None => Replicate::new(at, subvolume, bricks, Arc::clone(&transport), this.clone()),
             })
         };
         let subvolumes = graph.subvolumes.iter().enumerate().map(replicate).collect();
         Self {
             transport,
             subvolumes,
+            dispersal,
             inodes: InodeTable::default(),
             options: DhtOptions::new(graph),
             usage: disk_usage::UsageCache::default(),
             commit_hash: commit_hash::CommitHash::default(),
         }
+    }
+
+    /// Subvolume `at` as the layer below sees it, if the volume is dispersed.
+    fn disperse_set(&self, at: usize) -> Option<&Arc<DisperseSet>> {
+        self.disperse_sets().get(at)
+    }
+
+    fn disperse_sets(&self) -> &[Arc<DisperseSet>] {
+        self.dispersal.as_ref().map_or(&[], |dispersal| dispersal.sets())
+    }
+
+    /// The transport numbers of the bricks of subvolume `at`.
+    fn brick_numbers(&self, at: usize) -> Vec<usize> {
+        self.disperse_set(at)
+            .map_or_else(|| self.subvolumes[at].brick_numbers(), |set| set.brick_numbers().to_vec())
     }
 
     /// Whether the volume has more than one subvolume. With only one, DHT passes operations straight through,

@@ -24,6 +24,9 @@ pub fn is_identity(name: &str) -> bool {
 /// modified, so that the rebalance process abandons the migration.
 pub const PROTECT_WRITES: &str = "trusted.glusterfs.protect.writes";
 
+/// The xdata key that makes Lockstep's bricks flush the inode before they answer an XATTROP. Upstream ignores it.
+pub const SYNC_XATTROP: &str = "lockstep.sync-xattrop";
+
 /// The directory in a brick's root that holds GlusterFS's internal files.
 pub const INTERNAL_DIR: &str = ".glusterfs";
 

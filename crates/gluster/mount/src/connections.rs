@@ -37,6 +37,9 @@ const BRICK_START_TIMEOUT: Duration = Duration::from_secs(3);
 /// The default delay between attempts to connect to a brick.
 const RETRY: Duration = Duration::from_millis(500);
 
+/// The client's translator graph, which a graph switch replaces.
+type CurrentVolume = Arc<Mutex<Weak<client::Volume>>>;
+
 /// The real [`Transport`]: connections to all bricks of a volume, and the reactor that runs tasks and timers.
 /// It outlives graph switches, so a brick that stays in the volume keeps its connection and number.
 pub struct BrickConnections {
@@ -59,7 +62,7 @@ pub struct BrickConnections {
     /// The prefix of the `process-uuid` that identifies this process to all bricks.
     identity: String,
     /// The client's current translator graph, which is told to reopen its files when a brick reconnects.
-    volume: Mutex<Weak<client::Volume>>,
+    volume: CurrentVolume,
     /// The epoch: the number of times that any brick has connected or disconnected.
     epoch: AtomicU64,
     owners: AtomicU64,
@@ -139,7 +142,7 @@ impl BrickConnections {
             times: AtomicU8::new(TimestampMode::OfChanges as u8),
             name: name.to_owned(),
             identity: format!("CTX_ID:{context}-GRAPH_ID:0-PID:{process}-HOST:{host}-PC_NAME:"),
-            volume: Mutex::default(),
+            volume: Arc::default(),
             epoch: AtomicU64::new(0),
             owners: AtomicU64::new(1),
         });

@@ -47,7 +47,8 @@ pub fn serve(request: &MountRequest) -> Result<(), DaemonError> {
     let held_text: Option<String> = store.held_volfile().map_err(DaemonError::Supervisor)?;
     let connections = BrickConnections::new(&request.volume).map_err(DaemonError::Threads)?;
     connections.set_timestamp_mode(volfile.times());
-    if request.cache_bytes > 0 {
+    // A lease covers one brick's copy of a file, and a fragment is not a copy.
+    if request.cache_bytes > 0 && !volfile.graph().is_dispersed() {
         connections.enable_leases(request.cache_bytes);
     }
     let (spawner, background) = Spawner::new();

@@ -6,7 +6,6 @@
 
 mod anonymous_dir;
 mod background;
-mod brick_directories;
 mod copies;
 mod crawl;
 mod data;
@@ -37,6 +36,7 @@ use super::{Loc, Replicate, Replies, TransactionType};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::graph::Subvolume;
+use crate::healer_client::{HEALER_PID, HealerClient};
 use crate::inode::{DIRECTORY, FILE};
 use crate::transport::RawReply;
 
@@ -52,14 +52,12 @@ pub use split_brain::{Resolution, ResolveError};
 /// Selects data, metadata and entry heal.
 const ALL_KINDS: [bool; 3] = [true; 3];
 
-/// The pid `GF_CLIENT_PID_SELF_HEALD`, for calls that create an inode. Upstream's bricks need it for their
-/// changelog, and to accept the requested gfid.
-const SELF_HEALD_PID: i32 = -6;
+/// The virtual xattr that returns the gfid of a brick's index of dirty inodes (`indices/dirty`).
+const DIRTY_INDEX: &str = "glusterfs.xattrop_dirty_gfid";
 
-/// The pid `GF_CLIENT_PID_NO_ROOT_SQUASH`, for a healer's other calls. Upstream's bricks serve any other
-/// internal pid from one thread, and their idle threads spin while a second such call is queued
-/// (`iot_worker`). Our throttle protects applications instead.
-const HEALER_PID: i32 = -4;
+/// The virtual xattr that returns the gfid of a brick's granular entry index, which has a subdirectory per
+/// directory (`indices/entry-changes`).
+const ENTRY_CHANGES_INDEX: &str = "glusterfs.xattrop_entry_changes_gfid";
 
 /// The SETATTR mask for all three timestamps: `GF_SET_ATTR_ATIME | GF_SET_ATTR_MTIME | GF_SET_ATTR_CTIME`.
 const SET_TIMES: i32 = 0x10 | 0x20 | 0x40;
@@ -143,13 +141,9 @@ impl Replicate {
         Duration::new(s, nsec)
     }
 
-    /// Calls one brick with the healer's credentials.
-    async fn call_as_healer(&self, member: usize, request: Request<'_>) -> Result<RawReply, Errno> {
-        let one = BrickSet::one(member);
-        let creates = matches!(request, Request::MkNod(_) | Request::MkDir(_));
-        let caller =
-            Caller { pid: if creates { SELF_HEALD_PID } else { HEALER_PID }, ..self.internal_caller() };
-        self.call(one, &caller, &[], |_| request.clone()).await.into_best(one)
+    /// One brick, for calls with the healer's credentials.
+    fn healer(&self, member: usize) -> HealerClient {
+        HealerClient::new(&self.transport, self.bricks[member].number)
     }
 
     /// Sends a modifying request of a self-heal to one brick. Fails with ENOTCONN instead if a brick
@@ -161,7 +155,7 @@ impl Replicate {
         request: Request<'_>,
     ) -> Result<RawReply, Errno> {
         self.check_connections(job)?;
-        self.call_as_healer(member, request).await
+        self.healer(member).call(request).await
     }
 
     /// Heals an inode on the connected bricks. `kinds`, indexed by [`TransactionType`], selects data,

@@ -8,6 +8,7 @@ use gluster_format::rpc::Caller;
 
 use super::Volume;
 use crate::Errno;
+use crate::connection_snapshot::ConnectionSnapshot;
 use crate::handle::{Fds, Handle};
 use crate::inode::Inode;
 use crate::replicate::Loc;
@@ -15,8 +16,9 @@ use crate::replicate::Loc;
 impl Volume {
     /// The subvolume that shares a brick with subvolume `at` of the previous graph.
     fn successor(&self, before: &Self, at: usize) -> Option<usize> {
-        let old = before.subvolumes[at].brick_numbers();
-        self.subvolumes.iter().position(|now| now.brick_numbers().iter().any(|brick| old.contains(brick)))
+        let old: Vec<usize> = before.brick_numbers(at);
+        (0..self.subvolumes.len())
+            .find(|now| self.brick_numbers(*now).iter().any(|brick| old.contains(brick)))
     }
 
     /// Carries an inode over from the previous graph. Returns `None` if its subvolume was removed; it must
@@ -35,6 +37,14 @@ impl Volume {
         let Some(inode) = self.adopt(before, &old.inode) else { return self.open_migrated(old).await };
         let at = inode.subvolume();
         let (fds, known) = (old.fds(), old.connected());
+        if let (Some(set), Some(previous)) = (self.disperse_set(at), before.disperse_set(fds.subvolume)) {
+            let mut connected: ConnectionSnapshot = self.subvolumes[at].snapshot_connections();
+            if !set.adopt(previous, inode.gfid, fds[0]).await {
+                // The next use opens the file again.
+                (connected.epoch, connected.connections) = (0, vec![None]);
+            }
+            return Ok(old.moved(inode, Fds::new(at, fds.to_vec()), connected));
+        }
         let numbers = before.subvolumes[fds.subvolume].brick_numbers();
         let places: Vec<Option<usize>> = self.subvolumes[at]
             .brick_numbers()
@@ -50,10 +60,26 @@ impl Volume {
         Ok(old.moved(inode, Fds::new(at, fds), connected))
     }
 
-    /// Releases the AFR eager lock on an open file once its writes have finished. After a volfile change,
+    /// Releases the eager lock on an open file once its writes have finished. After a volfile change,
     /// this lets the volume built from the new volfile write to the file.
     pub async fn release_eager_lock(&self, handle: &Handle) {
-        self.subvolumes[handle.fds().subvolume].release_eager_lock(&handle.inode).await;
+        let at: usize = handle.fds().subvolume;
+        match self.disperse_set(at) {
+            Some(set) => set.end_transaction(handle.inode.gfid).await,
+            None => self.subvolumes[at].release_eager_lock(&handle.inode).await,
+        }
+    }
+
+    /// Releases the eager locks that outlast open files, before the process exits.
+    pub async fn release_eager_locks(&self) {
+        for set in self.disperse_sets() {
+            set.end_transactions().await;
+        }
+    }
+
+    /// Handles a brick's notice that another client wants this client's INODELK in `domain`.
+    pub fn yield_lock(&self, gfid: &Gfid, domain: &[u8]) {
+        self.disperse_sets().iter().for_each(|set| set.yield_lock(gfid, domain));
     }
 
     /// Reopens a file whose subvolume was removed, on the subvolume that it was migrated to.

@@ -14,14 +14,32 @@ use crate::replicate::{CrawlStats, HealEntry};
 pub struct BrickPosition {
     /// The index of the brick's subvolume.
     pub subvolume: usize,
-    /// The brick's replica index within the subvolume.
+    /// The brick's index within the subvolume.
     pub replica: usize,
 }
 
+/// Evaluates an expression with `$set` bound to the bricks of subvolume `$at`: a disperse set or a replica set,
+/// which offer a healer the same methods.
+macro_rules! with_set {
+    ($volume:expr, $at:expr, |$set:ident| $body:expr) => {
+        match $volume.disperse_set($at) {
+            Some($set) => $body,
+            None => {
+                let $set = &$volume.subvolumes[$at];
+                $body
+            }
+        }
+    };
+}
+
 impl Volume {
+    async fn servers(&self, at: usize) -> Vec<(usize, Option<Uuid>)> {
+        with_set!(self, at, |set| set.servers().await)
+    }
+
     /// The connected bricks on `server`, or on all servers if it is `None`.
     pub async fn bricks_of(&self, server: Option<Uuid>) -> Vec<BrickPosition> {
-        let servers = join_all(self.subvolumes.iter().map(|subvolume| subvolume.servers())).await;
+        let servers = join_all((0..self.subvolumes.len()).map(|at| self.servers(at))).await;
         let bricks = servers.into_iter().enumerate().flat_map(|(subvolume, servers)| {
             let own = servers.into_iter().filter(move |(_, other)| server.is_none() || *other == server);
             own.map(move |(replica, _)| BrickPosition { subvolume, replica })
@@ -31,7 +49,7 @@ impl Volume {
 
     /// The connection state of all bricks, in the format of upstream's statedumps.
     pub fn statedump(&self) -> String {
-        self.subvolumes.iter().map(|subvolume| subvolume.statedump() + "\n").collect()
+        (0..self.subvolumes.len()).map(|at| with_set!(self, at, |set| set.statedump()) + "\n").collect()
     }
 
     /// Runs an index crawl of a brick, or a full crawl if `is_full`. Only one crawl may run per subvolume.
@@ -39,27 +57,27 @@ impl Volume {
     /// # Errors
     /// ENOTCONN if the brick disconnects or too few bricks are connected.
     pub async fn heal(&self, brick: BrickPosition, is_full: bool) -> Result<CrawlStats, Errno> {
-        self.subvolumes[brick.subvolume].crawl(brick.replica, is_full).await
+        with_set!(self, brick.subvolume, |set| set.crawl(brick.replica, is_full).await)
     }
 
     /// The counters of the crawl that is running in a brick's subvolume.
     pub fn heal_progress(&self, brick: BrickPosition) -> CrawlStats {
-        self.subvolumes[brick.subvolume].crawl_progress()
+        with_set!(self, brick.subvolume, |set| set.crawl_progress())
     }
 
     /// Whether enough bricks of a brick's subvolume are connected to heal.
     pub fn can_heal(&self, brick: BrickPosition) -> bool {
-        self.subvolumes[brick.subvolume].can_heal()
+        with_set!(self, brick.subvolume, |set| set.can_heal())
     }
 
     /// The longest pause between two index crawls (`cluster.heal-timeout`).
     pub fn heal_timeout(&self) -> Duration {
-        self.subvolumes[0].heal_timeout()
+        with_set!(self, 0, |set| set.heal_timeout())
     }
 
     /// The UUID of a brick's server, if the brick is connected and reports it.
     pub async fn server_of(&self, brick: BrickPosition) -> Option<Uuid> {
-        let servers = self.subvolumes[brick.subvolume].servers().await;
+        let servers = self.servers(brick.subvolume).await;
         servers.into_iter().find(|(member, _)| *member == brick.replica)?.1
     }
 
@@ -68,7 +86,7 @@ impl Volume {
     /// # Errors
     /// ENOTCONN if the brick disconnects.
     pub async fn heal_info(&self, brick: BrickPosition, report: impl FnMut(HealEntry)) -> Result<(), Errno> {
-        self.subvolumes[brick.subvolume].heal_info(brick.replica, report).await
+        with_set!(self, brick.subvolume, |set| set.heal_info(brick.replica, report).await)
     }
 
     /// Makes the other replicas blame a new or replaced brick for everything, so that self-heal fills it.
@@ -76,6 +94,6 @@ impl Volume {
     /// # Errors
     /// ENOTCONN if no other replica is connected.
     pub async fn mark_empty(&self, brick: BrickPosition) -> Result<(), Errno> {
-        self.subvolumes[brick.subvolume].mark_empty(brick.replica).await
+        with_set!(self, brick.subvolume, |set| set.mark_empty(brick.replica).await)
     }
 }

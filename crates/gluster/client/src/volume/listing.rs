@@ -340,8 +340,9 @@ impl Volume {
     /// Returns the inode for a directory entry from a listing, if the entry's attributes can be trusted
     /// without a LOOKUP. That requires a non-directory that has a gfid and is on its hashed subvolume.
     pub fn inode_of_entry(&self, named: &DirEntry) -> Option<Arc<Inode>> {
-        let is_known =
-            named.is_hashed && named.attributes.gfid != [0; 16] && !is_directory(&named.attributes);
+        // A disperse set clears the validity flags of attributes that one fragment cannot vouch for.
+        let is_valid: bool = named.attributes.flags != 0 && named.attributes.gfid != [0; 16];
+        let is_known: bool = named.is_hashed && is_valid && !is_directory(&named.attributes);
         is_known.then(|| self.inodes.get_or_insert(named.attributes.gfid, named.attributes.mode, named.at))
     }
 

@@ -12,6 +12,7 @@ use super::Volume;
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::handle::{Fds, Handle};
+use crate::lock_ranges::{rollback, subtract};
 use crate::transport::RawReply;
 
 /// A cancellation may overtake the lock request, so it is repeated at this interval.
@@ -152,61 +153,5 @@ fn record(handle: &Handle, range: &LockRange<'static>) {
                 locks.push(range.clone());
             }
         });
-    }
-}
-
-/// The offset after a range's last byte.
-fn end(range: &LockRange<'_>) -> u64 {
-    if range.length == 0 { u64::MAX } else { range.start.saturating_add(range.length) }
-}
-
-/// The part of `lock` within `from..to`, if any.
-fn clip(lock: &LockRange<'static>, from: u64, to: u64) -> Option<LockRange<'static>> {
-    let (start, end) = (lock.start.max(from), end(lock).min(to));
-    (start < end).then(|| LockRange {
-        start,
-        length: if end == u64::MAX { 0 } else { end - start },
-        ..lock.clone()
-    })
-}
-
-/// Removes `range` from its owner's locks in `locks`, splitting them where necessary.
-fn subtract(locks: &[LockRange<'static>], range: &LockRange<'_>) -> Vec<LockRange<'static>> {
-    let rest = |lock: &LockRange<'static>| match lock.owner == range.owner {
-        true => [clip(lock, 0, range.start), clip(lock, end(range), u64::MAX)],
-        false => [Some(lock.clone()), None],
-    };
-    locks.iter().flat_map(rest).flatten().collect()
-}
-
-/// The lock requests that undo the granting of `range` on a brick, and restore the locks in `held` that its
-/// owner had there before.
-fn rollback(held: &[LockRange<'static>], range: &LockRange<'static>) -> Vec<LockRange<'static>> {
-    let own = held.iter().filter(|lock| lock.owner == range.owner);
-    let before: Vec<_> = own.filter_map(|lock| clip(lock, range.start, end(range))).collect();
-    let all = vec![LockRange { kind: LockKind::Unlock as u32, ..range.clone() }];
-    let gaps = before.iter().fold(all, |gaps, lock| subtract(&gaps, lock));
-    [before, gaps].concat()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use LockKind::{Read, Unlock, Write};
-
-    fn lock(owner: u8, kind: LockKind, start: u64, length: u64) -> LockRange<'static> {
-        LockRange { kind: kind as u32, start, length, owner: vec![owner].into(), ..LockRange::default() }
-    }
-
-    #[test]
-    fn an_unlock_splits_only_its_owners_locks() {
-        let left = subtract(&[lock(1, Read, 0, 0), lock(2, Read, 0, 0)], &lock(1, Unlock, 10, 5));
-        assert_eq!(left, [lock(1, Read, 0, 10), lock(1, Read, 15, 0), lock(2, Read, 0, 0)]);
-    }
-
-    #[test]
-    fn a_failed_upgrade_keeps_the_read_lock() {
-        let steps = rollback(&[lock(1, Read, 0, 10), lock(2, Read, 50, 1)], &lock(1, Write, 5, 0));
-        assert_eq!(steps, [lock(1, Read, 5, 5), lock(1, Unlock, 10, 0)]);
     }
 }

@@ -15,6 +15,9 @@ pub(crate) const CREATION_FLAGS: u32 = 0o100 | 0o200 | 0o1000;
 impl Volume {
     /// Reopens all open files on the bricks that have reconnected.
     pub async fn reopen(&self) {
+        for set in self.disperse_sets() {
+            set.reopen().await;
+        }
         for handle in self.inodes.handles() {
             // An error is reported at the handle's next use.
             let _ = self.current_fds(&handle).await;

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use futures_channel::oneshot;
 use gluster_client::{CompoundPurpose, InFlightCall, RawReply, Session};
 use gluster_format::Gfid;
+use gluster_format::handshake::RangeContention;
 use gluster_format::lease::COMPOUND;
 use gluster_format::program::{CALLBACK, Callback, DUMP, Dump, FOP};
 use gluster_format::rpc::{Call, Caller, Message};
@@ -17,8 +18,8 @@ use gluster_rpc::client::protocol_error;
 use gluster_rpc::{Inbox, Outbox, Socket};
 use rustc_hash::FxHashMap;
 
-use super::Leasing;
 use super::liveness::Liveness;
+use super::{CurrentVolume, Leasing};
 use crate::reactor::{Reactor, Source, Start};
 use crate::sync::locked;
 
@@ -39,6 +40,7 @@ pub fn uptime() -> Duration {
 pub struct Connection {
     socket: Socket,
     reactor: Arc<Reactor>,
+    volume: CurrentVolume,
     leasing: Option<Arc<Leasing>>,
     state: Mutex<State>,
     /// Wakes the thread that runs this connection's timers for lease renewals, deferred requests and pings.
@@ -65,6 +67,15 @@ struct State {
     has_ended: bool,
 }
 
+/// The upcalls of one read, which are acted on after the connection's lock is released.
+#[derive(Default)]
+struct Upcalls {
+    /// The inodes whose leases are recalled.
+    recalled: Vec<Gfid>,
+    /// The inodes and domains of the locks that another client waits for.
+    contended: Vec<(Gfid, Vec<u8>)>,
+}
+
 impl AsFd for Connection {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.socket.as_fd()
@@ -77,13 +88,20 @@ impl Connection {
     pub fn start(
         stream: tls::Stream,
         reactor: &Arc<Reactor>,
+        volume: &CurrentVolume,
         leasing: Option<Arc<Leasing>>,
     ) -> io::Result<Arc<Self>> {
         let (socket, inbox): (Socket, Inbox) = Socket::from_stream(stream)?;
         let session: Option<Session> = leasing.as_ref().map(|_| Session::default());
         let state = Mutex::new(State { session, inbox, ..State::default() });
-        let connection =
-            Arc::new(Self { socket, reactor: Arc::clone(reactor), leasing, state, wakeup: Condvar::new() });
+        let connection = Arc::new(Self {
+            socket,
+            reactor: Arc::clone(reactor),
+            volume: Arc::clone(volume),
+            leasing,
+            state,
+            wakeup: Condvar::new(),
+        });
         reactor.watch(Arc::clone(&connection) as _)?;
         Ok(connection)
     }
@@ -196,9 +214,8 @@ impl Connection {
         self.wakeup.notify_one();
     }
 
-    /// Reads from the socket, delivers replies to their callers, and collects the inodes whose leases are
-    /// recalled.
-    fn read(&self, state: &mut State, recalled: &mut Vec<Gfid>) -> io::Result<()> {
+    /// Reads from the socket, delivers replies to their callers, and collects the upcalls.
+    fn read(&self, state: &mut State, upcalls: &mut Upcalls) -> io::Result<()> {
         state.inbox.receive(&self.socket)?;
         state.has_received = true;
         while let Some(record) = state.inbox.take_record(&mut Vec::new()).map_err(protocol_error)? {
@@ -219,7 +236,14 @@ impl Connection {
                     if call.procedure == (CALLBACK.0, CALLBACK.1, Callback::RecallLease as u32) =>
                 {
                     let gfid = Gfid::read(&mut reader).map_err(protocol_error)?;
-                    recalled.extend(session.recall(gfid).then_some(gfid));
+                    upcalls.recalled.extend(session.recall(gfid).then_some(gfid));
+                }
+                (Message::Call(call), _)
+                    if call.procedure == (CALLBACK.0, CALLBACK.1, Callback::InodeLockContention as u32) =>
+                {
+                    let RangeContention { gfid, domain, .. } =
+                        RangeContention::read(&mut reader).map_err(protocol_error)?;
+                    upcalls.contended.push((gfid, domain.into_owned()));
                 }
                 (Message::Call(_), _) => {}
             }
@@ -286,16 +310,20 @@ impl Connection {
 
 impl Source for Connection {
     fn ready(self: Arc<Self>, _start: Start<'_>) {
-        let (mut state, mut recalled) = (locked(&self.state), Vec::new());
+        let (mut state, mut upcalls) = (locked(&self.state), Upcalls::default());
         if state.is_congested {
             self.drain(&mut state);
         }
-        if let Err(why) = self.read(&mut state, &mut recalled) {
+        if let Err(why) = self.read(&mut state, &mut upcalls) {
             self.fail(&mut state, why);
         }
         drop(state);
+        for (gfid, domain) in upcalls.contended {
+            let volume = locked(&self.volume).upgrade();
+            volume.inspect(|volume| volume.yield_lock(&gfid, &domain));
+        }
         let Some(leasing) = &self.leasing else { return };
-        for gfid in recalled {
+        for gfid in upcalls.recalled {
             let connection = Arc::clone(&self);
             leasing.invalidate(Some(gfid), move || connection.return_lease(gfid));
         }

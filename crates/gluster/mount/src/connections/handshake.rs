@@ -81,6 +81,7 @@ impl BrickConnections {
         Connection::start(
             stream,
             &self.reactor,
+            &self.volume,
             self.leasing.get().filter(|_| reply_dict.contains(FEATURE_KEY)).cloned(),
         )
     }

@@ -54,6 +54,7 @@ impl Handler {
             file.volume.unlock_all(&file.handle).await;
             file.volume.release(&file.handle).await;
         }
+        self.volume().await.release_eager_locks().await;
     }
 
     /// Handles the ioctl that asks for this FUSE daemon to be replaced by a new process. It lets running
@@ -80,6 +81,7 @@ impl Handler {
             // A delayed post-op would leave the file marked for healing.
             file.volume.release_eager_lock(&file.handle).await;
         }
+        self.volume().await.release_eager_locks().await;
         self.connections.flush_deferred().await;
         supervisor::restart()
     }

@@ -48,7 +48,7 @@ impl Replicate {
         let xdata = Dict::from_iter([(&b"gfid-req"[..], Value::Gfid(anonymous_dir.gfid))]);
         let name = anonymous_dir.name.as_bytes().into();
         let request = MkDir { parent: ROOT, mode: 0o755, name, xdata: xdata.clone(), ..MkDir::default() };
-        match self.call_as_healer(member, Request::MkDir(request)).await {
+        match self.healer(member).call(Request::MkDir(request)).await {
             // A crash may have left the directory without its gfid or handle. A lookup repairs that.
             Err(Errno::EXIST) => {
                 let request = Lookup {
@@ -57,7 +57,7 @@ impl Replicate {
                     xdata,
                     ..Lookup::default()
                 };
-                self.call_as_healer(member, Request::Lookup(request)).await.map(drop)
+                self.healer(member).call(Request::Lookup(request)).await.map(drop)
             }
             made => made.map(drop),
         }
@@ -113,11 +113,11 @@ impl Replicate {
     async fn parked_inodes(&self, member: usize) -> Result<Vec<(Vec<u8>, Gfid)>, Errno> {
         let mut parked: Vec<(Vec<u8>, Gfid)> = Vec::new();
         let Some(anonymous_dir) = &self.self_heal.anonymous_dir else { return Ok(parked) };
-        let mut list = match self.open_directory(member, anonymous_dir.gfid).await {
+        let mut list = match self.healer(member).open_directory(anonymous_dir.gfid).await {
             Err(Errno::NOENT | Errno::STALE) => return Ok(parked),
             list => list?,
         };
-        while let Some(names) = self.next_names(&mut list).await? {
+        while let Some(names) = list.next_names().await? {
             let with_gfid =
                 |name: Vec<u8>| Uuid::try_parse_ascii(&name).ok().map(|gfid| (name, gfid.into_bytes()));
             parked.extend(names.into_iter().filter_map(with_gfid));
@@ -155,7 +155,7 @@ impl Replicate {
                     "{directory}/{gfid} lost all its names in an interrupted rename; copy it back into the volume, or remove it"
                 );
             } else if is_nowhere_else || is_named {
-                self.remove_internal_entry(member, anonymous_dir.gfid, &name, is_directory).await;
+                self.healer(member).remove_internal_entry(anonymous_dir.gfid, &name, is_directory).await;
             }
         }
         Ok(())

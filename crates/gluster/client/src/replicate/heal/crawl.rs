@@ -4,14 +4,15 @@
 use std::sync::Mutex;
 use std::time::Duration;
 
-use gluster_format::fop::{GetXattr, Reply, Request, Values};
+use futures_util::future::join_all;
 use gluster_format::{Gfid, ROOT};
 use uuid::Uuid;
 
-use super::brick_directories::{DIRTY_INDEX, ENTRY_CHANGES_INDEX, PENDING_INDEX};
 use super::{ALL_KINDS, ANONYMOUS_INODE_DIR_PREFIX, HealOutcome, locked};
+use super::{DIRTY_INDEX, ENTRY_CHANGES_INDEX};
 use crate::Errno;
 use crate::brick_set::BrickSet;
+use crate::healer_client::PENDING_INDEX;
 use crate::inode::DIRECTORY;
 use crate::replicate::{Loc, Replicate};
 
@@ -50,20 +51,8 @@ pub(super) struct CrawlProgress(Mutex<CrawlStats>);
 impl Replicate {
     /// The connected bricks, each with its server's UUID if the brick reports one.
     pub async fn servers(&self) -> Vec<(usize, Option<Uuid>)> {
-        const SERVER: &str = "trusted.glusterfs.node-uuid";
-        let request = |_| {
-            let (name, name_bytes) = (SERVER.as_bytes().into(), SERVER.len() as u32);
-            Request::GetXattr(GetXattr { gfid: ROOT, name_bytes, name, ..GetXattr::default() })
-        };
-        let replies = self.call(self.up(), &self.healer_caller(), &[], request).await;
-        let server = |answer: &crate::transport::RawReply| {
-            let values = answer.decode::<Reply<'_, Values<'_>>>().ok()?.0.body.values;
-            Uuid::try_parse_ascii(values.text(SERVER)?).ok()
-        };
-        let server_of = |member: usize| {
-            replies.successes().find(|(at, _)| *at == member).and_then(|(_, answer)| server(answer))
-        };
-        self.up().iter().map(|member| (member, server_of(member))).collect()
+        let ask = async |member: usize| (member, self.healer(member).server().await);
+        join_all(self.up().iter().map(&ask)).await
     }
 
     /// Heals every inode in a brick's indices.
@@ -73,12 +62,12 @@ impl Replicate {
     async fn index_crawl(&self, member: usize) -> Result<(), Errno> {
         // Directories first: a new file can be healed only once the sink has its name.
         for index_key in [ENTRY_CHANGES_INDEX, PENDING_INDEX, DIRTY_INDEX] {
-            let index = self.index_gfid(member, index_key).await?;
-            let mut list = match self.open_directory(member, index).await {
+            let index = self.healer(member).index_gfid(index_key).await?;
+            let mut list = match self.healer(member).open_directory(index).await {
                 Err(Errno::NOENT | Errno::STALE) => continue,
                 list => list?,
             };
-            while let Some(names) = self.next_names(&mut list).await? {
+            while let Some(names) = list.next_names().await? {
                 let step = |name| self.heal_indexed(member, index, name, index_key == ENTRY_CHANGES_INDEX);
                 self.throttled(names.into_iter().map(step).collect(), 1).await;
             }
@@ -99,7 +88,7 @@ impl Replicate {
         }
         match outcome {
             Err(Errno::NOENT | Errno::STALE) => {
-                self.remove_internal_entry(member, index, &name, is_directory).await
+                self.healer(member).remove_internal_entry(index, &name, is_directory).await
             }
             // Adding zero makes the brick drop a stale index entry. If that fails, the next crawl finds it
             // again.
@@ -160,11 +149,11 @@ impl Replicate {
         let mut directories = vec![ROOT];
         self.tally(self.heal(ROOT, ALL_KINDS).await);
         while let Some(directory) = directories.pop() {
-            let mut list = match self.open_directory(member, directory).await {
+            let mut list = match self.healer(member).open_directory(directory).await {
                 Err(Errno::NOENT | Errno::STALE) => continue,
                 list => list?,
             };
-            while let Some(names) = self.next_names(&mut list).await? {
+            while let Some(names) = list.next_names().await? {
                 let steps =
                     names.into_iter().map(|name| self.heal_crawled(member, directory, name)).collect();
                 directories.extend(self.throttled(steps, 1).await.into_iter().flatten());

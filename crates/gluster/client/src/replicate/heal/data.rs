@@ -287,7 +287,8 @@ impl Replicate {
             return Ok(CopyResult::default());
         }
         let answer = self
-            .call_as_healer(plan.source, Request::Read(Read { gfid, fd, offset, size, ..Read::default() }))
+            .healer(plan.source)
+            .call(Request::Read(Read { gfid, fd, offset, size, ..Read::default() }))
             .await?;
         let (reply, bytes) = answer.decode::<ReadReply<'_>>()?;
         let bytes = &bytes[..bytes.len().min(reply.size as usize)];

@@ -6,7 +6,7 @@ use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{ANONYMOUS_FD, Fsync, Lookup, Request};
 use uuid::Uuid;
 
-use super::brick_directories::ENTRY_CHANGES_INDEX;
+use super::ENTRY_CHANGES_INDEX;
 use super::{BrickCopy, HealJob, HealOutcome, blamed};
 use crate::Errno;
 use crate::brick_set::BrickSet;
@@ -84,8 +84,8 @@ impl Replicate {
             if !is_full && index.is_none() {
                 continue;
             }
-            let mut list = self.open_directory(member, index.unwrap_or(job.gfid)).await?;
-            while let Some(names) = self.next_names(&mut list).await? {
+            let mut list = self.healer(member).open_directory(index.unwrap_or(job.gfid)).await?;
+            while let Some(names) = list.next_names().await? {
                 let steps: Vec<_> =
                     names.into_iter().map(|name| self.heal_listed(job, member, index, name)).collect();
                 outcome = self.throttled(steps, 1).await.into_iter().fold(outcome, Result::and);
@@ -105,7 +105,7 @@ impl Replicate {
             self.heal_name_locked(job, &name, None).await.map_err(|why| why.errno())?;
             // Remove the index entry under the lock, so that a later change of the name stays recorded.
             if let Some(index) = index {
-                self.remove_internal_entry(member, index, &name, false).await;
+                self.healer(member).remove_internal_entry(index, &name, false).await;
             }
             Ok(())
         };
@@ -114,7 +114,7 @@ impl Replicate {
 
     /// The gfid of a brick's granular index for `directory`, if the brick has one.
     async fn granular_index(&self, member: usize, directory: Gfid) -> Result<Option<Gfid>, Errno> {
-        let parent = self.index_gfid(member, ENTRY_CHANGES_INDEX).await?;
+        let parent = self.healer(member).index_gfid(ENTRY_CHANGES_INDEX).await?;
         let name = Uuid::from_bytes(directory).to_string();
         let request =
             |_| Request::Lookup(Lookup { parent, name: name.as_bytes().into(), ..Lookup::default() });

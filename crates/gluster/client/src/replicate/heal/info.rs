@@ -3,23 +3,19 @@
 use futures_util::{StreamExt, stream};
 use gluster_format::Gfid;
 use gluster_format::dict::Value;
-use gluster_format::fop::{GetXattr, Reply, Request, Values};
 use uuid::Uuid;
 
 use super::BrickCopy;
-use super::brick_directories::{DIRTY_INDEX, PENDING_INDEX};
+use super::DIRTY_INDEX;
 use super::copies::lock_count_key;
 use super::job::blamed;
 use crate::Errno;
 use crate::brick_set::BrickSet;
+use crate::healer_client::PENDING_INDEX;
 use crate::replicate::{Loc, Replicate, TransactionType};
 
 /// The number of inodes that `heal info` looks up concurrently.
 const CONCURRENT: usize = 16;
-
-/// Virtual xattrs that return an inode's path. Upstream answers `GFID_TO_PATH_KEY` from its inode table, and
-/// `GFID2PATH_VIRT_XATTR_KEY` from disk.
-const PATH_KEYS: [&str; 2] = ["glusterfs.gfid2path", "glusterfs.gfidtopath"];
 
 /// The state that `heal info` shows for an inode.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -46,12 +42,15 @@ impl Replicate {
     /// disconnects.
     pub async fn heal_info(&self, member: usize, mut report: impl FnMut(HealEntry)) -> Result<(), Errno> {
         for index_key in [PENDING_INDEX, DIRTY_INDEX] {
-            let mut list = match self.open_directory(member, self.index_gfid(member, index_key).await?).await
+            let mut list = match self
+                .healer(member)
+                .open_directory(self.healer(member).index_gfid(index_key).await?)
+                .await
             {
                 Err(Errno::NOENT | Errno::STALE) => continue,
                 list => list?,
             };
-            while let Some(names) = self.next_names(&mut list).await? {
+            while let Some(names) = list.next_names().await? {
                 let gfids = names.iter().filter_map(|name| Uuid::try_parse_ascii(name).ok());
                 let entries =
                     gfids.map(|gfid| self.heal_entry(member, gfid.into_bytes(), index_key == DIRTY_INDEX));
@@ -81,7 +80,7 @@ impl Replicate {
             return None;
         }
         let status = self.heal_status(&copies, present, &counters, is_pending)?;
-        Some(HealEntry { gfid, path: self.path(member, gfid).await, status })
+        Some(HealEntry { gfid, path: self.healer(member).path(gfid).await, status })
     }
 
     fn heal_status(
@@ -109,20 +108,5 @@ impl Replicate {
         let is_being_written = copies.iter().any(|copies| copies.has_writer)
             && copies.iter().flat_map(|copies| copies.dirty).all(|count| count <= 1);
         (is_pending || !is_being_written).then_some(HealStatus::Pending)
-    }
-
-    /// An inode's path according to one brick, or `<gfid:…>` if the brick cannot resolve it.
-    pub(super) async fn path(&self, member: usize, gfid: Gfid) -> Vec<u8> {
-        for key in PATH_KEYS {
-            let (name, name_bytes) = (key.as_bytes().into(), key.len() as u32);
-            let request = Request::GetXattr(GetXattr { gfid, name_bytes, name, ..GetXattr::default() });
-            if let Ok(answer) = self.call_as_healer(member, request).await
-                && let Ok((reply, _)) = answer.decode::<Reply<'_, Values<'_>>>()
-                && let Some(path) = reply.body.values.text(key).filter(|path| path.starts_with(b"/"))
-            {
-                return path.strip_suffix(b"/").filter(|rest| !rest.is_empty()).unwrap_or(path).to_vec();
-            }
-        }
-        format!("<gfid:{}>", Uuid::from_bytes(gfid)).into_bytes()
     }
 }

@@ -138,9 +138,7 @@ impl Replicate {
         whom: BrickSet,
     ) -> Result<(), Errno> {
         let values = self.changelog_delta(counters, 0, by, whom);
-        self.call_as_healer(on, Request::XattrOp(XattrOp { gfid, values, ..XattrOp::default() }))
-            .await
-            .map(drop)
+        self.healer(on).call(Request::XattrOp(XattrOp { gfid, values, ..XattrOp::default() })).await.map(drop)
     }
 
     /// Makes every other brick blame the `sinks`, unless it does already, and updates the copies to match.

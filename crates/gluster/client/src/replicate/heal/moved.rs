@@ -7,34 +7,13 @@ use gluster_format::{Gfid, ROOT};
 use super::HealJob;
 use crate::Errno;
 use crate::brick_set::BrickSet;
+use crate::healer_client::Dentry;
 use crate::replicate::{Lock, Replicate};
-
-/// A directory entry: the parent's gfid and the name.
-pub(super) type Entry = (Gfid, Vec<u8>);
 
 impl Replicate {
     /// Finds a name of the inode on one brick. Prefers a name outside the anonymous inode directory.
-    pub async fn locate(&self, member: usize, gfid: Gfid) -> Option<Entry> {
-        let path = self.path(member, gfid).await;
-        let (mut entry, mut parked, mut reached) = (None, None, ROOT);
-        for name in path.strip_prefix(b"/")?.split(|byte| *byte == b'/') {
-            // The paths of several hard links are joined by colons.
-            for name in [Some(name), name.strip_suffix(b":")].into_iter().flatten() {
-                let request = Lookup { parent: reached, name: name.into(), ..Lookup::default() };
-                if let Ok(answer) = self.call_as_healer(member, Request::Lookup(request)).await {
-                    entry = Some((reached, name.to_vec()));
-                    reached = self.decode_copy(&answer).ok()?.attributes.gfid;
-                    break;
-                }
-            }
-            if reached == gfid {
-                if !self.is_anonymous_dir(entry.as_ref()?.0) {
-                    return entry;
-                }
-                (parked, reached) = (entry.take(), ROOT);
-            }
-        }
-        parked
+    pub async fn locate(&self, member: usize, gfid: Gfid) -> Option<Dentry> {
+        self.healer(member).locate(gfid, |(parent, _)| self.is_anonymous_dir(*parent)).await
     }
 
     /// Heals the name that an inode has on `member`, or that of a parent directory if other bricks lack the
@@ -52,7 +31,7 @@ impl Replicate {
 
     /// The parent and name under which enough of the bricks in `others` to intersect every quorum have the
     /// directory `gfid`. No acknowledged rename can have moved it away from there.
-    pub(super) async fn entry_by_quorum(&self, others: BrickSet, gfid: Gfid) -> Option<Entry> {
+    pub(super) async fn entry_by_quorum(&self, others: BrickSet, gfid: Gfid) -> Option<Dentry> {
         if !self.intersects_every_quorum(others) {
             return None;
         }
@@ -60,7 +39,7 @@ impl Replicate {
         for member in others.iter() {
             places.extend(self.locate(member, gfid).await.map(|place| (member, place)));
         }
-        let holders = |place: &Entry| {
+        let holders = |place: &Dentry| {
             places.iter().filter(|(_, other)| other == place).map(|(member, _)| *member).collect()
         };
         let mut named = places.iter().map(|(_, place)| place).filter(|place| !self.is_anonymous_dir(place.0));
@@ -89,13 +68,13 @@ impl Replicate {
         gfid: Gfid,
         (old_parent, old_name): (Gfid, &[u8]),
         new: (Gfid, &[u8]),
-        other: &Entry,
+        other: &Dentry,
     ) -> Result<(), Errno> {
         let lock = Lock::Entry { domain: &self.name, directory: other.0, name: &other.1 };
         let held = self.try_lock(BrickSet::one(on), lock).await?;
         let moved = async {
             let request = Lookup { parent: old_parent, name: old_name.into(), ..Lookup::default() };
-            if self.decode_copy(&self.call_as_healer(on, Request::Lookup(request)).await?)?.attributes.gfid
+            if self.decode_copy(&self.healer(on).call(Request::Lookup(request)).await?)?.attributes.gfid
                 != gfid
             {
                 return Err(Errno::AGAIN);

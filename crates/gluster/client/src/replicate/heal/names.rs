@@ -3,10 +3,10 @@
 use futures_util::future::join;
 use gluster_format::{Gfid, ROOT};
 
-use super::moved::Entry;
 use super::{ANONYMOUS_INODE_DIR_PREFIX, BrickCopy, HealJob, Resolution, ResolveError};
 use crate::Errno;
 use crate::brick_set::BrickSet;
+use crate::healer_client::Dentry;
 use crate::inode::{DIRECTORY, FILE};
 use crate::replicate::{Loc, Lock, Replicate, TransactionType};
 
@@ -26,7 +26,7 @@ pub(super) fn holders(lookups: &[Result<BrickCopy, Errno>], inode: &BrickCopy) -
 
 /// A name of an inode that a name heal would remove.
 struct DoomedEntry {
-    entry: Entry,
+    entry: Dentry,
     /// A heal source has the name, and no other inode claims it.
     is_vouched_for: bool,
 }

@@ -97,7 +97,7 @@ impl Replicate {
         if !self.self_heal.reports.admit(gfid, name, self.clock()) {
             return;
         }
-        let mut path = self.path(0, gfid).await;
+        let mut path = self.healer(0).path(gfid).await;
         if !name.is_empty() && !path.ends_with(b"/") {
             path.push(b'/');
         }

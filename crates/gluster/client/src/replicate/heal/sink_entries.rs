@@ -179,7 +179,7 @@ impl Replicate {
             }
             SYMBOLIC_LINK => {
                 let request = ReadLink { gfid, size: 4096, ..ReadLink::default() };
-                let answer = self.call_as_healer(source, Request::ReadLink(request)).await?;
+                let answer = self.healer(source).call(Request::ReadLink(request)).await?;
                 let target = answer.decode::<Reply<'_, Target<'_>>>()?.0.body.path.into_owned().into();
                 Request::SymLink(SymLink { parent, name: name.into(), target, xdata, ..SymLink::default() })
             }

@@ -1,0 +1,245 @@
+//! Dispersal (`cluster/disperse`): erasure coding across the bricks of a disperse set.
+//!
+//! This layer lies below DHT and has the same interface above and below, [`Transport`]. To DHT a disperse set
+//! is one brick, whose requests [`DisperseSet::serve`] executes.
+//!
+//! Each brick stores a version, a dirty mark and the file's size with every inode. Bricks with the same version
+//! and size are *good* if there are enough of them to decode. The invariants are:
+//!
+//! - A change is made under a lock on the inode, and only after the good bricks are marked dirty.
+//! - Before a change is acknowledged, its size is stored, and the version differs from that of every brick
+//!   that missed it.
+//! - Stripes are overwritten only with a journal entry, from which the next lock holder finishes or undoes an
+//!   interrupted write. Stripes that allow neither are recorded as torn, and cannot be read.
+//! - Overwritten data is flushed before the dirty mark is cleared.
+//! - A read takes one fragment more than it needs, if there is one, and returns only data that fits both.
+
+mod answers;
+mod brick_lock;
+mod claims;
+mod contents;
+mod eager_lock;
+mod entries;
+mod fragment;
+mod heal;
+mod health;
+mod journal;
+mod layer;
+mod listing;
+mod lookup;
+mod metadata;
+mod names;
+mod open_files;
+mod options;
+mod posix_locks;
+mod read;
+mod recovery;
+mod repair;
+mod resize;
+mod session;
+mod sink_entries;
+mod stripes;
+mod target;
+mod transaction;
+mod version;
+mod write;
+
+use std::ops::Range;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use futures_util::future::BoxFuture;
+use gluster_erasure::{CHUNK_BYTES, Code};
+use gluster_format::Gfid;
+use gluster_format::fop::{Reply, Request, StatFs};
+use gluster_format::rpc::Caller;
+
+use crate::Errno;
+use crate::brick_set::BrickSet;
+use crate::connection_snapshot::ConnectionSnapshot;
+use crate::healer_client::HealerClient;
+use crate::transport::{RawReply, Transport};
+use answers::{Answers, encode};
+
+pub(crate) use layer::Dispersal;
+pub(crate) use options::DisperseOptions;
+
+/// The bricks of one disperse set, and this client's state for them. Bricks are addressed by their index in the
+/// set, which is also their row in the code.
+pub(crate) struct DisperseSet {
+    /// The translator's name, which is also the domain of the inode locks.
+    name: String,
+    /// The bricks' transport numbers.
+    numbers: Arc<[usize]>,
+    options: DisperseOptions,
+    transport: Arc<dyn Transport>,
+    eager_locks: eager_lock::EagerLocks,
+    files: open_files::OpenFiles,
+    directories: listing::OpenDirectories,
+    session: session::Session,
+    progress: heal::Progress,
+}
+
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl DisperseSet {
+    fn new(name: &str, numbers: &[usize], options: DisperseOptions, transport: Arc<dyn Transport>) -> Self {
+        Self {
+            name: name.to_owned(),
+            numbers: numbers.into(),
+            options,
+            transport,
+            eager_locks: eager_lock::EagerLocks::default(),
+            files: open_files::OpenFiles::default(),
+            directories: listing::OpenDirectories::default(),
+            session: session::Session::default(),
+            progress: heal::Progress::default(),
+        }
+    }
+
+    const fn code(&self) -> &Code {
+        self.options.code()
+    }
+
+    /// The number of bricks that it takes to decode. Any two groups of that size have a brick in common.
+    const fn data_bricks(&self) -> usize {
+        self.code().data_bricks()
+    }
+
+    fn redundancy(&self) -> usize {
+        self.numbers.len() - self.data_bricks()
+    }
+
+    const fn stripe_bytes(&self) -> u64 {
+        self.code().stripe_bytes() as u64
+    }
+
+    /// The stripes that hold a range of bytes.
+    const fn stripes_of(&self, bytes: Range<u64>) -> Range<u64> {
+        bytes.start / self.stripe_bytes()..bytes.end.div_ceil(self.stripe_bytes())
+    }
+
+    /// The length of each fragment of a file of `size` bytes.
+    const fn fragment_bytes(&self, size: u64) -> u64 {
+        size.div_ceil(self.stripe_bytes()) * CHUNK_BYTES as u64
+    }
+
+    fn all(&self) -> BrickSet {
+        BrickSet::first(self.numbers.len())
+    }
+
+    fn snapshot(&self) -> ConnectionSnapshot {
+        ConnectionSnapshot::now(&self.transport, Arc::clone(&self.numbers))
+    }
+
+    /// A descriptor for DHT. It is unique in this process, so it can outlive a graph switch.
+    fn new_fd(&self) -> i64 {
+        (self.transport.new_lock_owner() & i64::MAX as u64) as i64
+    }
+
+    fn healer(&self, brick: usize) -> HealerClient {
+        HealerClient::new(&self.transport, self.numbers[brick])
+    }
+
+    /// Logs damage to an inode, with its path according to one of `bricks`.
+    async fn report(&self, gfid: Gfid, bricks: BrickSet, what: &str) {
+        let path: Vec<u8> = self.healer(bricks.iter().next().unwrap_or_default()).path(gfid).await;
+        tracing::warn!("{}: {} is damaged: {what}", self.name, path.escape_ascii());
+    }
+
+    /// Executes a request as a brick would. An error stands for a reply that carries nothing else.
+    fn serve<'a>(
+        self: &'a Arc<Self>,
+        caller: &'a Caller<'static>,
+        request: &'a Request<'a>,
+        payload: &'a [u8],
+    ) -> BoxFuture<'a, Result<RawReply, Errno>> {
+        match request {
+            Request::Lookup(lookup) => Box::pin(self.lookup(caller, lookup)),
+            Request::Stat(stat) => Box::pin(self.stat(caller, stat.gfid, &stat.xdata)),
+            Request::FStat(stat) => Box::pin(self.stat(caller, stat.gfid, &stat.xdata)),
+            Request::GetXattr(get) => Box::pin(self.get_xattr(caller, get)),
+            Request::ReadLink(link) => Box::pin(self.read_metadata(caller, link.gfid, request)),
+            Request::Access(access) => Box::pin(self.read_metadata(caller, access.gfid, request)),
+            Request::SetAttr(_)
+            | Request::FSetAttr(_)
+            | Request::SetXattr(_)
+            | Request::RemoveXattr(_)
+            | Request::XattrOp(_)
+            | Request::FXattrOp(_) => Box::pin(self.change_metadata(caller, request)),
+            Request::Create(create) => Box::pin(self.create(caller, create)),
+            Request::MkNod(_)
+            | Request::MkDir(_)
+            | Request::SymLink(_)
+            | Request::Link(_)
+            | Request::Rename(_)
+            | Request::Unlink(_)
+            | Request::RmDir(_) => Box::pin(self.change_entries(caller, request)),
+            Request::Open(open) => Box::pin(self.open(caller, open)),
+            Request::Release(release) => Box::pin(self.release(release.gfid, release.fd)),
+            Request::Read(read) => Box::pin(self.read(caller, read)),
+            Request::Seek(seek) => Box::pin(self.seek(seek)),
+            Request::Write(write) => Box::pin(self.write(caller, write, payload)),
+            Request::Fsync(fsync) => Box::pin(self.fsync(fsync)),
+            Request::Truncate(to) => Box::pin(self.truncate(caller, to.gfid, None, to.offset)),
+            Request::FTruncate(to) => Box::pin(self.truncate(caller, to.gfid, Some(to.fd), to.offset)),
+            Request::Fallocate(fallocate) => Box::pin(self.fallocate(caller, fallocate)),
+            Request::Discard(discard) => Box::pin(self.discard(caller, discard)),
+            Request::OpenDir(open) => Box::pin(async { Ok(self.open_directory(open.gfid)) }),
+            Request::ReadDirP(read) => Box::pin(self.read_directory(caller, read)),
+            Request::FsyncDir(fsync) => Box::pin(self.sync_directory(fsync.gfid)),
+            Request::ReleaseDir(release) => Box::pin(async { self.release_directory(release.fd) }),
+            Request::InodeLk(_) | Request::FInodeLk(_) | Request::EntryLk(_) => {
+                Box::pin(self.forward_lock(caller, request))
+            }
+            Request::Lk(lock) => Box::pin(self.posix_lock(caller, lock)),
+            Request::Flush(flush) => Box::pin(self.flush(caller, flush)),
+            Request::FGetXattr(get) => Box::pin(self.interrupt_lock(caller, get)),
+            Request::StatFs(_) => Box::pin(self.statfs(caller, request)),
+            // Upstream has no ZEROFILL on dispersed volumes either. DHT sends none of the others.
+            _ => Box::pin(async { Err(Errno::OPNOTSUPP) }),
+        }
+    }
+
+    /// The space of the set is that of its smallest brick, times the number of data bricks.
+    async fn statfs(&self, caller: &Caller<'_>, request: &Request<'_>) -> Result<RawReply, Errno> {
+        let answers: Answers = self.send(&self.snapshot(), self.all(), caller, |_| request.clone()).await;
+        answers.require(self.data_bricks())?;
+        let replies = answers.decoded::<Reply<'_, StatFs>>().into_iter().map(|(_, reply)| reply);
+        let least_free = |reply: &Reply<'_, StatFs>| reply.body.bavail.saturating_mul(reply.body.frsize);
+        let mut fullest: Reply<'_, StatFs> = replies.min_by_key(least_free).ok_or(Errno::IO)?;
+        // A quota's figures are already those of the whole volume.
+        if !fullest.xdata.contains("quota-deem-statfs") {
+            for blocks in [&mut fullest.body.blocks, &mut fullest.body.bfree, &mut fullest.body.bavail] {
+                *blocks = blocks.saturating_mul(self.data_bricks() as u64);
+            }
+        }
+        Ok(encode(&fullest))
+    }
+
+    /// The bricks' transport numbers.
+    pub fn brick_numbers(&self) -> &[usize] {
+        &self.numbers
+    }
+
+    /// Whether enough bricks to decode are usable. `is_usable` is called with transport numbers.
+    pub fn is_served_by(&self, is_usable: impl Fn(usize) -> bool) -> bool {
+        self.numbers.iter().filter(|number| is_usable(**number)).count() >= self.data_bricks()
+    }
+
+    /// The set's section of a statedump, in the format of `ec_dump_private`.
+    pub fn statedump(&self) -> String {
+        let (bricks, up): (usize, BrickSet) = (self.numbers.len(), self.snapshot().still_connected());
+        let mask: String =
+            (0..bricks).rev().map(|brick| if up.contains(brick) { '1' } else { '0' }).collect();
+        format!(
+            "[cluster/disperse.{}]\nnodes={bricks}\nredundancy={}\nfragment_size={CHUNK_BYTES}\nstripe_size={}\n\
+             childs_up={}\nchilds_up_mask={mask}\n",
+            self.name,
+            self.redundancy(),
+            self.stripe_bytes(),
+            up.len()
+        )
+    }
+}

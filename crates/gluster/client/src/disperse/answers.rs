@@ -1,0 +1,154 @@
+//! Sends a request to several bricks of a disperse set, and compares their answers.
+
+use futures_channel::oneshot::Receiver;
+use futures_util::future::BoxFuture;
+use gluster_format::fop::{Reply, Request};
+use gluster_format::rpc::Caller;
+use gluster_format::xdr::Xdr;
+
+use super::DisperseSet;
+use crate::Errno;
+use crate::brick_set::BrickSet;
+use crate::connection_snapshot::ConnectionSnapshot;
+use crate::transport::RawReply;
+
+/// Encodes the reply that the layer gives to DHT.
+pub fn encode<'a>(reply: &impl Xdr<'a>) -> RawReply {
+    let mut record: Vec<u8> = Vec::with_capacity(512);
+    reply.write(&mut record);
+    RawReply { record, results: 0 }
+}
+
+/// A successful reply without xdata.
+pub fn success<'a, B: Xdr<'a> + Default>(body: B) -> RawReply {
+    encode(&Reply { body, ..Reply::default() })
+}
+
+/// Groups bricks by equal keys, the largest group first. Groups of one size keep the order of their first
+/// bricks.
+pub fn groups<K: PartialEq>(keys: impl IntoIterator<Item = (usize, K)>) -> Vec<(K, BrickSet)> {
+    let mut groups: Vec<(K, BrickSet)> = Vec::new();
+    for (brick, key) in keys {
+        match groups.iter_mut().find(|(other, _)| *other == key) {
+            Some((_, bricks)) => *bricks = bricks.with(brick),
+            None => groups.push((key, BrickSet::one(brick))),
+        }
+    }
+    groups.sort_by_key(|(_, bricks)| std::cmp::Reverse(bricks.len()));
+    groups
+}
+
+/// Bricks differ in which of ENOENT and ESTALE they give for a missing inode.
+fn unified(errno: Errno) -> Errno {
+    if errno == Errno::STALE { Errno::NOENT } else { errno }
+}
+
+/// Each brick's reply or error for one request. A brick that could not be reached has ENOTCONN.
+#[derive(Debug, Default)]
+pub struct Answers(Vec<(usize, Result<RawReply, Errno>)>);
+
+impl Answers {
+    pub fn iter(&self) -> impl Iterator<Item = (usize, Result<&RawReply, Errno>)> {
+        self.0.iter().map(|(brick, answer)| (*brick, answer.as_ref().map_err(|errno| *errno)))
+    }
+
+    pub fn extend(&mut self, more: Self) {
+        self.0.extend(more.0);
+    }
+
+    pub fn succeeded(&self) -> BrickSet {
+        self.iter().filter(|(_, answer)| answer.is_ok()).map(|(brick, _)| brick).collect()
+    }
+
+    pub fn failed_with(&self, errno: Errno) -> BrickSet {
+        self.iter().filter(|(_, answer)| answer.err() == Some(errno)).map(|(brick, _)| brick).collect()
+    }
+
+    /// The successful replies that are well-formed.
+    pub fn decoded<'a, T: Xdr<'a>>(&'a self) -> Vec<(usize, T)> {
+        self.iter().filter_map(|(brick, answer)| Some((brick, answer.ok()?.decode().ok()?.0))).collect()
+    }
+
+    /// The most common error other than ENOTCONN, with the bricks that gave it.
+    fn commonest_error(&self) -> Option<(Errno, BrickSet)> {
+        let errors = || self.iter().filter_map(|(brick, answer)| Some((brick, answer.err()?)));
+        let replied = errors().filter(|(_, errno)| *errno != Errno::NOTCONN);
+        let bricks: BrickSet = groups(replied.map(|(brick, errno)| (brick, unified(errno)))).first()?.1;
+        errors().find(|(brick, _)| bricks.contains(*brick)).map(|(_, errno)| (errno, bricks))
+    }
+
+    /// The error of a request that succeeded on fewer than `needed` bricks.
+    pub fn error(&self, needed: usize) -> Errno {
+        let is_reachable: bool = self.failed_with(Errno::NOTCONN).is_empty();
+        match self.commonest_error() {
+            Some((errno, bricks)) if bricks.len() >= needed => errno,
+            Some((errno @ (Errno::NOSPC | Errno::DQUOT), _)) => errno,
+            _ if is_reachable && self.0.len() >= needed => Errno::IO,
+            _ => Errno::NOTCONN,
+        }
+    }
+
+    /// The bricks that succeeded, if they are at least `needed`.
+    pub fn require(&self, needed: usize) -> Result<BrickSet, Errno> {
+        Some(self.succeeded()).filter(|bricks| bricks.len() >= needed).ok_or_else(|| self.error(needed))
+    }
+
+    /// Groups the bricks that replied by their error or by the `key` of their reply.
+    pub fn vote<'a, K: PartialEq>(
+        &'a self,
+        key: impl Fn(&'a RawReply) -> Result<K, Errno>,
+    ) -> Vec<(Result<K, Errno>, BrickSet)> {
+        let keys = self.iter().map(|(brick, answer)| (brick, answer.and_then(&key).map_err(unified)));
+        groups(keys.filter(|(_, key)| !matches!(key, Err(Errno::NOTCONN))))
+    }
+
+    /// The answer of the first of `bricks`.
+    pub fn take(self, bricks: BrickSet) -> Result<RawReply, Errno> {
+        self.0
+            .into_iter()
+            .find(|(brick, _)| bricks.contains(*brick))
+            .map_or(Err(Errno::NOTCONN), |(_, it)| it)
+    }
+}
+
+impl DisperseSet {
+    /// Sends a request to each of `bricks` at once. A brick that has reconnected since the snapshot has lost
+    /// the locks and descriptors of that time, so it is skipped and answers ENOTCONN.
+    pub(super) fn send<'r>(
+        &self,
+        connected: &ConnectionSnapshot,
+        bricks: BrickSet,
+        caller: &Caller<'_>,
+        request: impl Fn(usize) -> Request<'r>,
+    ) -> BoxFuture<'static, Answers> {
+        self.send_with(connected, bricks, caller, &[], request)
+    }
+
+    /// Like [`Self::send`], with a payload for each of `bricks` in order.
+    pub(super) fn send_with<'r>(
+        &self,
+        connected: &ConnectionSnapshot,
+        bricks: BrickSet,
+        caller: &Caller<'_>,
+        payloads: &[Vec<u8>],
+        request: impl Fn(usize) -> Request<'r>,
+    ) -> BoxFuture<'static, Answers> {
+        let call = |(turn, brick): (usize, usize)| {
+            let payload: &[u8] = payloads.get(turn).map_or(&[], Vec::as_slice);
+            let send = || self.transport.call(self.numbers[brick], caller, &request(brick), payload);
+            (brick, connected.is_still_connected(brick).then(send))
+        };
+        let calls: Vec<(usize, Option<Receiver<RawReply>>)> = bricks.iter().enumerate().map(call).collect();
+        Box::pin(async move {
+            let mut answers = Answers(Vec::with_capacity(calls.len()));
+            for (brick, call) in calls {
+                let reply: Result<RawReply, Errno> = match call {
+                    Some(call) => call.await.map_err(|_| Errno::NOTCONN),
+                    None => Err(Errno::NOTCONN),
+                };
+                answers.0.push((brick, reply.and_then(|reply| reply.status().map(|()| reply))));
+            }
+            answers
+        })
+    }
+}

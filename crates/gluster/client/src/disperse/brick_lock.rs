@@ -1,0 +1,159 @@
+//! INODELK and ENTRYLK locks across a disperse set.
+
+use gluster_format::Gfid;
+use gluster_format::fop::{
+    ANONYMOUS_FD, EntryLk, EntryLockCommand, FInodeLk, InodeLk, LockCommand, LockKind, LockRange, Request,
+};
+use gluster_format::rpc::Caller;
+
+use super::DisperseSet;
+use super::answers::Answers;
+use super::target::Target;
+use crate::Errno;
+use crate::brick_set::BrickSet;
+use crate::connection_snapshot::ConnectionSnapshot;
+
+/// The part of an inode that a lock covers.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub enum Scope {
+    /// A start and a length. Length 0 extends to the end of the file.
+    Bytes(u64, u64),
+    /// A name in a directory, or all names if it is empty.
+    Name(Vec<u8>),
+}
+
+/// What identifies a lock on a brick.
+#[derive(Clone, Debug, PartialEq)]
+pub struct LockId {
+    pub gfid: Gfid,
+    pub domain: Vec<u8>,
+    pub scope: Scope,
+    pub owner: Caller<'static>,
+}
+
+/// A lock on enough bricks to exclude other clients. It is not released on drop.
+pub struct BrickLock {
+    id: LockId,
+    connected: ConnectionSnapshot,
+    granted: BrickSet,
+    /// The bricks that refused the lock because they lack the inode.
+    absent: BrickSet,
+    had_to_wait: bool,
+}
+
+impl LockId {
+    fn request(&self, fd: i64, kind: LockKind, waits: bool) -> Request<'_> {
+        let (gfid, domain) = (self.gfid, self.domain.as_slice().into());
+        match &self.scope {
+            &Scope::Bytes(start, length) => {
+                let command: u32 = if waits { LockCommand::SetWait } else { LockCommand::Set } as u32;
+                let kind: u32 = kind as u32;
+                let range = LockRange { kind, start, length, ..LockRange::default() };
+                if fd == ANONYMOUS_FD {
+                    return Request::InodeLk(InodeLk {
+                        gfid,
+                        command,
+                        kind,
+                        range,
+                        domain,
+                        ..Default::default()
+                    });
+                }
+                Request::FInodeLk(FInodeLk { gfid, fd, command, kind, range, domain, ..Default::default() })
+            }
+            Scope::Name(name) => {
+                let command: EntryLockCommand = match (kind, waits) {
+                    (LockKind::Unlock, _) => EntryLockCommand::Unlock,
+                    (_, true) => EntryLockCommand::Lock,
+                    (_, false) => EntryLockCommand::TryLock,
+                };
+                let (command, kind): (u32, u32) = (command as u32, LockKind::Write as u32);
+                let (name_bytes, name) = ((!name.is_empty()).into(), name.as_slice().into());
+                Request::EntryLk(EntryLk {
+                    gfid,
+                    command,
+                    kind,
+                    name_bytes,
+                    name,
+                    domain,
+                    ..Default::default()
+                })
+            }
+        }
+    }
+}
+
+impl BrickLock {
+    pub const fn id(&self) -> &LockId {
+        &self.id
+    }
+
+    /// The connections on which the lock was taken.
+    pub const fn connected(&self) -> &ConnectionSnapshot {
+        &self.connected
+    }
+
+    /// The bricks that still hold the lock.
+    pub fn holders(&self) -> BrickSet {
+        self.granted.intersection(self.connected.still_connected())
+    }
+
+    pub const fn absent(&self) -> BrickSet {
+        self.absent
+    }
+
+    pub const fn had_to_wait(&self) -> bool {
+        self.had_to_wait
+    }
+}
+
+impl DisperseSet {
+    /// The lock on a whole inode in `domain`, for a new owner with this `pid`.
+    pub(super) fn whole_inode(&self, gfid: Gfid, domain: &str, pid: i32) -> LockId {
+        let lock_owner: Vec<u8> = self.transport.new_lock_owner().to_be_bytes().into();
+        let owner = Caller { pid, lock_owner: lock_owner.into(), ..Caller::default() };
+        LockId { gfid, domain: domain.into(), scope: Scope::Bytes(0, 0), owner }
+    }
+
+    /// Takes a lock on all connected bricks. Fails with EAGAIN if it is taken, unless the caller `waits`.
+    pub(super) async fn lock(&self, id: LockId, kind: LockKind, waits: bool) -> Result<BrickLock, Errno> {
+        let (connected, target): (ConnectionSnapshot, Target) = (self.snapshot(), self.target(id.gfid));
+        let ask = |bricks: BrickSet, kind: LockKind, waits: bool| {
+            let request = |brick: usize| id.request(target.fd(self.numbers[brick]), kind, waits);
+            self.send(&connected, bricks, &id.owner, request)
+        };
+        let mut answers: Answers = ask(self.all(), kind, false).await;
+        let had_to_wait: bool = !answers.failed_with(Errno::AGAIN).is_empty();
+        if had_to_wait {
+            ask(answers.succeeded(), LockKind::Unlock, false).await;
+            if !waits {
+                return Err(Errno::AGAIN);
+            }
+            // All clients wait for the bricks in the same order, so they cannot deadlock.
+            answers = Answers::default();
+            for brick in self.all().iter() {
+                answers.extend(ask(BrickSet::one(brick), kind, true).await);
+            }
+        }
+        let granted: BrickSet = answers.succeeded().intersection(connected.still_connected());
+        if granted.len() < self.data_bricks() {
+            ask(granted, LockKind::Unlock, false).await;
+            let error: Errno = answers.error(self.redundancy() + 1);
+            return Err(if answers.succeeded() == granted { error } else { Errno::NOTCONN });
+        }
+        let absent: BrickSet = answers.failed_with(Errno::NOENT).union(answers.failed_with(Errno::STALE));
+        Ok(BrickLock { id, connected, granted, absent, had_to_wait })
+    }
+
+    /// Sends the requests that release a lock. The result completes when the bricks have replied.
+    pub(super) fn unlock(&self, lock: &BrickLock) -> impl Future<Output = ()> + Send + use<> {
+        let target: Target = self.target(lock.id.gfid);
+        let request = |brick: usize| lock.id.request(target.fd(self.numbers[brick]), LockKind::Unlock, false);
+        let answers = self.send(&lock.connected, lock.granted, &lock.id.owner, request);
+        async move {
+            answers.await;
+            // A brick must have the descriptor until it has released the lock.
+            drop(target);
+        }
+    }
+}

@@ -1,0 +1,263 @@
+//! Eager locking: consecutive operations on an inode share one transaction. It ends when the inode is idle, a
+//! file is closed, or another client asks for the lock.
+
+use std::collections::BTreeMap;
+use std::ops::{Deref, Range};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use gluster_format::Gfid;
+use gluster_format::fop::LockKind;
+
+use super::brick_lock::BrickLock;
+use super::claims::{Claim, Claims, EVERYTHING};
+use super::contents::Contents;
+use super::fragment::Fragment;
+use super::health::Health;
+use super::transaction::Transaction;
+use super::{DisperseSet, locked};
+use crate::Errno;
+use crate::brick_set::BrickSet;
+
+/// How often a client recovers an inode and locks it again before it gives up. Each round but the last is lost
+/// only to another failure.
+const RECOVERIES_MAX: usize = 4;
+
+/// What an operation does with its range of an inode.
+#[derive(Clone, Copy, Eq, PartialEq)]
+pub enum Access {
+    /// Other clients may read at the same time.
+    Read,
+    /// Reads, but may have to drop a brick, and so excludes other clients.
+    Sync,
+    Write,
+}
+
+/// The inodes that this client has locked or is waiting for.
+#[derive(Default)]
+pub struct EagerLocks(Mutex<BTreeMap<Gfid, Weak<EagerLock>>>);
+
+/// One inode's lock. Operations and the idle timer keep it alive.
+struct EagerLock {
+    set: Arc<DisperseSet>,
+    gfid: Gfid,
+    claims: Claims,
+    /// Locked while a transaction begins or ends.
+    current: futures_util::lock::Mutex<Option<Arc<Transaction>>>,
+    /// An operation is waiting for an exclusive transaction.
+    wants_exclusive: AtomicBool,
+    /// An operation has run since the timer's last tick.
+    was_used: AtomicBool,
+    is_ending: AtomicBool,
+    is_held: AtomicBool,
+}
+
+/// An operation's part in a transaction. The transaction does not end while it exists.
+pub struct Joined {
+    transaction: Arc<Transaction>,
+    lock: Arc<EagerLock>,
+    _claim: Claim,
+}
+
+impl Deref for Joined {
+    type Target = Transaction;
+
+    fn deref(&self) -> &Transaction {
+        &self.transaction
+    }
+}
+
+impl Drop for Joined {
+    fn drop(&mut self) {
+        self.lock.was_used.store(true, Relaxed);
+        if self.is_broken() || self.lock.set.options.lock_timeout(self.found().is_file()).is_zero() {
+            self.lock.end_soon();
+        }
+    }
+}
+
+impl Drop for EagerLock {
+    fn drop(&mut self) {
+        let all: &mut BTreeMap<Gfid, Weak<Self>> = &mut locked(&self.set.eager_locks.0);
+        if all.get(&self.gfid).is_some_and(|listed| listed.strong_count() == 0) {
+            all.remove(&self.gfid);
+        }
+    }
+}
+
+impl EagerLock {
+    /// Ends the transaction once the operations that have begun are done.
+    async fn end(&self) {
+        let _claim: Claim = self.claims.acquire(EVERYTHING, true).await;
+        let mut current = self.current.lock().await;
+        self.is_ending.store(false, Relaxed);
+        if let Some(transaction) = current.take() {
+            self.is_held.store(false, Relaxed);
+            self.set.end(&transaction).await;
+        }
+    }
+
+    fn end_soon(self: &Arc<Self>) {
+        if !self.is_ending.swap(true, Relaxed) {
+            let lock: Arc<Self> = Arc::clone(self);
+            self.set.transport.spawn(Box::pin(async move { lock.end().await }));
+        }
+    }
+
+    /// Ends `transaction` when it has been idle for a tick. A brick's contention notice can be lost or switched
+    /// off, so a busy transaction looks for waiting clients itself.
+    async fn watch(self: Arc<Self>, transaction: Weak<Transaction>, tick: Duration) {
+        while self.set.transport.sleep(tick).await.is_ok()
+            && let Some(transaction) = transaction.upgrade()
+        {
+            let is_wanted: bool = self.was_used.swap(false, Relaxed) && {
+                let first: BrickSet = transaction.lock().holders().iter().take(1).collect();
+                let target = self.set.target(self.gfid);
+                let found = self.set.inspect(transaction.connected(), first, &target).await;
+                found.iter().flatten().any(|fragment| fragment.locks <= 1)
+            };
+            if !is_wanted {
+                return self.end_soon();
+            }
+        }
+    }
+}
+
+impl DisperseSet {
+    fn eager_lock(&self, gfid: &Gfid) -> Option<Arc<EagerLock>> {
+        locked(&self.eager_locks.0).get(gfid).and_then(Weak::upgrade)
+    }
+
+    fn eager_lock_or_new(self: &Arc<Self>, gfid: Gfid) -> Arc<EagerLock> {
+        let all: &mut BTreeMap<Gfid, Weak<EagerLock>> = &mut locked(&self.eager_locks.0);
+        all.get(&gfid).and_then(Weak::upgrade).unwrap_or_else(|| {
+            let (claims, current, wants_exclusive, was_used, is_ending, is_held) = Default::default();
+            let set: Arc<Self> = Arc::clone(self);
+            let lock = Arc::new(EagerLock {
+                set,
+                gfid,
+                claims,
+                current,
+                wants_exclusive,
+                was_used,
+                is_ending,
+                is_held,
+            });
+            all.insert(gfid, Arc::downgrade(&lock));
+            lock
+        })
+    }
+
+    /// Joins this client's transaction on an inode, or begins one. `range` is in stripes, or one of the ranges
+    /// in [`super::claims`].
+    pub(super) async fn join(
+        self: &Arc<Self>,
+        gfid: Gfid,
+        range: Range<u64>,
+        access: Access,
+    ) -> Result<Joined, Errno> {
+        let lock: Arc<EagerLock> = self.eager_lock_or_new(gfid);
+        loop {
+            lock.wants_exclusive.fetch_or(access != Access::Read, Relaxed);
+            let claim: Claim = lock.claims.acquire(range.clone(), access == Access::Write).await;
+            let mut current = lock.current.lock().await;
+            let transaction: Arc<Transaction> = match &*current {
+                Some(transaction) if self.is_usable(transaction, access) => Arc::clone(transaction),
+                Some(_) => {
+                    drop((current, claim));
+                    lock.end().await;
+                    continue;
+                }
+                None => {
+                    let is_exclusive: bool =
+                        lock.wants_exclusive.swap(false, Relaxed) || access != Access::Read;
+                    let transaction: Arc<Transaction> =
+                        Arc::new(Box::pin(self.begin(gfid, is_exclusive)).await?);
+                    self.keep(&lock, &transaction);
+                    Arc::clone(current.insert(transaction))
+                }
+            };
+            drop(current);
+            return Ok(Joined { transaction, lock, _claim: claim });
+        }
+    }
+
+    fn is_usable(&self, transaction: &Transaction, access: Access) -> bool {
+        let is_hampered: bool =
+            transaction.good().len() < self.options.quorum() || !transaction.contents().undecided.is_empty();
+        let may_improve: bool = is_hampered && transaction.connected().epoch != self.transport.epoch();
+        !transaction.is_broken() && !may_improve && (access == Access::Read || transaction.is_exclusive())
+    }
+
+    /// Arranges for the end of a transaction that has just begun.
+    fn keep(&self, lock: &Arc<EagerLock>, transaction: &Arc<Transaction>) {
+        lock.is_held.store(true, Relaxed);
+        // A client that queued before this one was granted the lock causes no notice.
+        let is_contended: bool = transaction.is_exclusive() || transaction.lock().had_to_wait();
+        let timeout: Duration = self.options.lock_timeout(transaction.found().is_file());
+        if is_contended && transaction.found().locks() > 1 {
+            lock.end_soon();
+        }
+        if !timeout.is_zero() {
+            self.transport.spawn(Box::pin(Arc::clone(lock).watch(Arc::downgrade(transaction), timeout / 2)));
+        }
+    }
+
+    /// Locks an inode, and finishes what an earlier transaction has left half done.
+    async fn begin(&self, gfid: Gfid, mut is_exclusive: bool) -> Result<Transaction, Errno> {
+        for _ in 0..RECOVERIES_MAX {
+            let kind: LockKind = if is_exclusive { LockKind::Write } else { LockKind::Read };
+            let lock: BrickLock = self.lock(self.whole_inode(gfid, &self.name, 0), kind, true).await?;
+            let mut fragments: Vec<Result<Fragment, Errno>> =
+                self.inspect(lock.connected(), lock.holders(), &self.target(gfid)).await;
+            lock.absent().iter().for_each(|brick| fragments[brick] = Err(Errno::STALE));
+            let found: Health = Health::new(fragments, self.data_bricks());
+            let contents: Contents = Contents::new(&found, self.fragment_bytes(found.size()));
+            let transaction: Transaction = Transaction::new(lock, is_exclusive, found, contents);
+            let found: &Health = transaction.found();
+            let is_ready: Result<bool, Errno> = match found.needs_recovery() {
+                _ if found.absent().len() > self.redundancy() => Err(Errno::STALE),
+                true if is_exclusive => self.recover(&transaction).await,
+                needs_recovery => Ok(!needs_recovery),
+            };
+            if is_ready == Ok(true) {
+                return Ok(transaction);
+            }
+            self.end(&transaction).await;
+            is_ready?;
+            is_exclusive = true;
+        }
+        Err(Errno::NOTCONN)
+    }
+
+    async fn end(&self, transaction: &Transaction) {
+        // After a failure the dirty mark stays, which is all that a later transaction needs.
+        let _ = Box::pin(self.conclude(transaction)).await;
+        self.unlock(transaction.lock()).await;
+    }
+
+    pub(super) fn holds_lock(&self, gfid: &Gfid) -> bool {
+        self.eager_lock(gfid).is_some_and(|lock| lock.is_held.load(Relaxed))
+    }
+
+    /// Ends this client's transaction on an inode, if it has one.
+    pub async fn end_transaction(&self, gfid: Gfid) {
+        if let Some(lock) = self.eager_lock(&gfid) {
+            lock.end().await;
+        }
+    }
+
+    /// Ends all of this client's transactions.
+    pub async fn end_transactions(&self) {
+        let all: Vec<Gfid> = locked(&self.eager_locks.0).keys().copied().collect();
+        join_all(all.into_iter().map(|gfid| self.end_transaction(gfid))).await;
+    }
+
+    /// Handles a brick's notice that another client wants a lock in `domain`.
+    pub fn yield_lock(&self, gfid: &Gfid, domain: &[u8]) {
+        self.eager_lock(gfid).filter(|_| domain == self.name.as_bytes()).inspect(|lock| lock.end_soon());
+    }
+}

@@ -1,0 +1,157 @@
+//! Creates, removes and renames the entries of directories.
+
+use std::sync::Arc;
+
+use gluster_format::Gfid;
+use gluster_format::dict::Dict;
+use gluster_format::fop::{Create, Created, Reply, Request};
+use gluster_format::iatt::Iatt;
+use gluster_format::rpc::Caller;
+
+use super::DisperseSet;
+use super::answers::{Answers, encode};
+use super::claims::CONTENTS;
+use super::eager_lock::{Access, Joined};
+use super::fragment::{self, CONFIG, DATA, SIZE, VERSION, counters};
+use super::lookup::attributes_in;
+use super::open_files::{OpenFile, brick_flags};
+use super::transaction::{Change, Transaction};
+use crate::Errno;
+use crate::brick_set::BrickSet;
+use crate::connection_snapshot::ConnectionSnapshot;
+use crate::inode::{FILE, kind};
+use crate::transport::RawReply;
+
+fn gfid_in(reply: &RawReply) -> Result<Gfid, Errno> {
+    attributes_in(reply).map(|attributes| attributes.gfid)
+}
+
+/// The outcome of a change of entries on the bricks.
+struct Outcome {
+    answers: Answers,
+    /// The bricks whose answer counts.
+    agreed: Result<BrickSet, Errno>,
+    connected: ConnectionSnapshot,
+}
+
+impl DisperseSet {
+    /// Adds the xattrs with which a new inode starts.
+    pub(super) fn add_initial_state(&self, xdata: &mut Dict<'_>, is_file: bool, version: [u64; 2]) {
+        xdata.set(VERSION.as_bytes(), counters(&version));
+        if is_file {
+            xdata.set(CONFIG.as_bytes(), counters(&[fragment::config(self.code(), self.numbers.len())]));
+            xdata.set(SIZE.as_bytes(), counters(&[0]));
+        }
+    }
+
+    /// Locks the directories of `names`, in upstream's order, and sends them a request.
+    async fn change_names(
+        self: &Arc<Self>,
+        caller: &Caller<'_>,
+        names: &[(Gfid, &[u8])],
+        request: &Request<'_>,
+        key: fn(&RawReply) -> Result<Gfid, Errno>,
+    ) -> Result<Outcome, Errno> {
+        let mut parents: Vec<Gfid> = names.iter().map(|(parent, _)| *parent).collect();
+        parents.sort_unstable_by_key(|parent| std::cmp::Reverse(*parent));
+        parents.dedup();
+        let mut joined: Vec<Joined> = self.join_directories(&parents).await?;
+        if joined.iter().any(|transaction| transaction.found().is_dirty(DATA)) {
+            // A change on top of an interrupted one could have a different outcome on each brick.
+            joined.clear();
+            for (parent, name) in names {
+                Box::pin(self.settle_if_disputed(*parent, name)).await?;
+            }
+            joined = self.join_directories(&parents).await?;
+        }
+        let transactions: Vec<&Transaction> = joined.iter().map(|joined| &**joined).collect();
+        let (answers, agreed) =
+            self.apply(&transactions, Change::Data, caller, |_| request.clone(), key).await;
+        Ok(Outcome { answers, agreed, connected: joined[0].connected().clone() })
+    }
+
+    async fn join_directories(self: &Arc<Self>, directories: &[Gfid]) -> Result<Vec<Joined>, Errno> {
+        let mut joined: Vec<Joined> = Vec::new();
+        for directory in directories {
+            let transaction: Joined = self.join(*directory, CONTENTS, Access::Write).await?;
+            self.require_readable(&transaction).await?;
+            joined.push(transaction);
+        }
+        Ok(joined)
+    }
+
+    /// Puts the file's size into a reply for a name that may be new for an old file.
+    async fn with_size(self: &Arc<Self>, reply: RawReply) -> Result<RawReply, Errno> {
+        let attributes: Iatt = attributes_in(&reply)?;
+        if kind(attributes.mode) != FILE || attributes.size == 0 {
+            return Ok(reply);
+        }
+        let described: Result<RawReply, Errno> =
+            self.stat(&Caller::default(), attributes.gfid, &Dict::ABSENT).await;
+        // The name exists whatever has happened to the file since.
+        let rounded: u64 = attributes.size.saturating_mul(self.data_bricks() as u64);
+        self.present(&reply, described.and_then(|it| attributes_in(&it)).map_or(rounded, |it| it.size))
+    }
+
+    /// MKNOD, MKDIR, SYMLINK, LINK, RENAME, UNLINK and RMDIR.
+    pub(super) async fn change_entries(
+        self: &Arc<Self>,
+        caller: &Caller<'_>,
+        original: &Request<'_>,
+    ) -> Result<RawReply, Errno> {
+        let mut request: Request<'_> = original.clone();
+        match &mut request {
+            // mknod(2) takes type 0 for a regular file.
+            Request::MkNod(it) => {
+                self.add_initial_state(&mut it.xdata, matches!(kind(it.mode), 0 | FILE), [0; 2])
+            }
+            Request::MkDir(it) => self.add_initial_state(&mut it.xdata, false, [0; 2]),
+            _ => {}
+        }
+        let names: Vec<(Gfid, &[u8])> = match original {
+            Request::MkNod(it) => vec![(it.parent, &it.name)],
+            Request::MkDir(it) => vec![(it.parent, &it.name)],
+            Request::SymLink(it) => vec![(it.parent, &it.name)],
+            Request::Link(it) => vec![(it.new_parent, &it.new_name)],
+            Request::Rename(it) => vec![(it.new_parent, &it.new_name), (it.old_parent, &it.old_name)],
+            Request::Unlink(it) => vec![(it.parent, &it.name)],
+            Request::RmDir(it) => vec![(it.parent, &it.name)],
+            _ => return Err(Errno::INVAL),
+        };
+        let is_removal: bool = matches!(original, Request::Unlink(_) | Request::RmDir(_));
+        let key: fn(&RawReply) -> Result<Gfid, Errno> =
+            if is_removal { |_| Ok(Gfid::default()) } else { gfid_in };
+        let Outcome { answers, agreed, .. } = self.change_names(caller, &names, &request, key).await?;
+        let reply: RawReply = answers.take(agreed?)?;
+        if matches!(original, Request::Link(_)) { self.with_size(reply).await } else { Ok(reply) }
+    }
+
+    pub(super) async fn create(
+        self: &Arc<Self>,
+        caller: &Caller<'_>,
+        create: &Create<'_>,
+    ) -> Result<RawReply, Errno> {
+        let connection: Option<u32> = self.connection();
+        let mut request: Create<'_> = Create { flags: brick_flags(create.flags), ..create.clone() };
+        self.add_initial_state(&mut request.xdata, true, [0; 2]);
+        let Outcome { answers, agreed, connected } = self
+            .change_names(caller, &[(create.parent, &create.name)], &Request::Create(request), gfid_in)
+            .await?;
+        let mut opened: Vec<(usize, Reply<'_, Created>)> = answers.decoded();
+        // The descriptors of the bricks that disagree are closed at once.
+        for (brick, reply) in opened.extract_if(.., |(brick, _)| !agreed.is_ok_and(|it| it.contains(*brick)))
+        {
+            drop(self.new_file((reply.body.attributes.gfid, 0), &connected, [(brick, reply.body.fd as i64)]));
+        }
+        let Some((_, mut reply)) = opened.first().cloned() else { return answers.take(agreed?) };
+        let gfid: Gfid = reply.body.attributes.gfid;
+        let fds = opened.iter().map(|(brick, reply)| (*brick, reply.body.fd as i64));
+        let file: OpenFile = self.new_file((gfid, create.flags), &connected, fds);
+        let fd: i64 = self.register(file, connection)?;
+        if reply.body.attributes.size != 0 {
+            self.truncate_if_asked(caller, gfid, fd, create.flags).await?;
+        }
+        reply.body.fd = fd as u64;
+        self.with_size(encode(&reply)).await
+    }
+}

@@ -1,0 +1,298 @@
+//! Self-heal of a disperse set: brings the stale bricks (sinks) of an inode up to date from the good ones.
+//!
+//! A healer excludes other healers, but takes the inode's lock for one step at a time. It subtracts only the dirty
+//! counts that it read at the start, so a transaction that is interrupted meanwhile stays recorded.
+
+mod crawl;
+mod data;
+mod entries;
+
+use std::sync::Arc;
+
+use gluster_format::Gfid;
+use gluster_format::dict::Dict;
+use gluster_format::fop::LockKind;
+use gluster_format::rpc::Caller;
+
+pub use crawl::Progress;
+
+use super::answers::Answers;
+use super::brick_lock::BrickLock;
+use super::claims::EVERYTHING;
+use super::eager_lock::{Access, Joined};
+use super::fragment::{self, CONFIG, DATA, DIRTY, METADATA, SIZE, VERSION, counters};
+use super::health::Health;
+use super::journal::JOURNAL;
+use super::metadata::BrickCopy;
+use super::sink_entries::is_parked;
+use super::target::Target;
+use super::transaction::Transaction;
+use super::{DisperseSet, version};
+use crate::Errno;
+use crate::brick_set::BrickSet;
+use crate::healer_client::{Dentry, HEALER_PID};
+use crate::inode::{DIRECTORY, FILE};
+
+/// The most directories that a healer creates on a sink for one inode, which is what `PATH_MAX` allows.
+const DEPTH_MAX: usize = 2048;
+
+/// What a healer has done with an inode.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum Outcome {
+    Healed {
+        copied_bytes: u64,
+    },
+    /// There is nothing to do, or nothing that can be done now.
+    Skipped,
+}
+
+impl DisperseSet {
+    /// Adds to the dirty counts of an inode on `bricks`. Adding zeros removes a stale index entry.
+    async fn add_dirty(&self, gfid: Gfid, bricks: BrickSet, counts: impl Fn(usize) -> [u64; 2]) -> Answers {
+        let target = Target::new(gfid, None);
+        let request = |brick: usize| {
+            let values: Dict<'_> = Dict::from_iter([(DIRTY.as_bytes(), counters(&counts(brick)))]);
+            target.add(self.numbers[brick], values, Dict::ABSENT)
+        };
+        self.send(&self.snapshot(), bricks, &Caller { pid: HEALER_PID, ..Caller::default() }, request).await
+    }
+
+    /// Puts an inode into the indices of `bricks`.
+    pub(super) async fn request_heal(&self, gfid: Gfid, bricks: BrickSet) -> Result<(), Errno> {
+        self.add_dirty(gfid, bricks, |_| [1; 2]).await.require(1).map(drop)
+    }
+
+    /// Joins a transaction that has changed nothing, so that its findings are the bricks' present state.
+    async fn join_unchanged(self: &Arc<Self>, gfid: Gfid) -> Result<Joined, Errno> {
+        loop {
+            let transaction: Joined = self.join(gfid, EVERYTHING, Access::Write).await?;
+            if !transaction.has_marked(METADATA) {
+                return Ok(transaction);
+            }
+            drop(transaction);
+            self.end_transaction(gfid).await;
+        }
+    }
+
+    /// Whether all bricks are up to date, and at most one transaction is open and still running.
+    fn is_in_order(&self, inode: &Health) -> bool {
+        let is_running: bool = inode.locks() > 0;
+        let in_step = inode.select(|it| {
+            it.damage.is_none()
+                && it.version == inode.version()
+                && it.dirty.iter().all(|it| *it <= is_running.into())
+        });
+        in_step == self.all() && (is_running || inode.good() == self.all() && inode.journal().is_none())
+    }
+
+    /// Heals an inode. With `compares_entries`, a directory's entries are compared even if it is in order.
+    async fn heal(self: &Arc<Self>, gfid: Gfid, compares_entries: bool) -> Result<Outcome, Errno> {
+        let mut inode: Health = self.survey(gfid).await;
+        if !inode.absent().is_empty() && !inode.present().is_empty() {
+            self.heal_path(gfid).await?;
+            inode = self.survey(gfid).await;
+        }
+        if inode.present().is_empty() {
+            return Err(if inode.absent().is_empty() { Errno::NOTCONN } else { Errno::STALE });
+        }
+        if self.is_in_order(&inode) && !(compares_entries && inode.kind() == DIRECTORY) {
+            self.add_dirty(gfid, self.all(), |_| [0; 2]).await;
+            return Ok(Outcome::Skipped);
+        }
+        if inode.present() != self.all() && inode.present() == inode.good() {
+            // The version must move on before an unreachable brick returns without its unflushed writes.
+            if inode.needs_recovery() {
+                drop(self.join(gfid, EVERYTHING, Access::Write).await?);
+                self.end_transaction(gfid).await;
+            }
+            return Ok(Outcome::Skipped);
+        }
+        let domain: String = format!("{}:self-heal", self.name);
+        let lock: BrickLock = match self.lock_for_healing(gfid, &domain).await {
+            Err(Errno::AGAIN) => return Ok(Outcome::Skipped),
+            lock => lock?,
+        };
+        let outcome: Result<Outcome, Errno> = self.heal_exclusively(gfid).await;
+        self.end_transaction(gfid).await;
+        self.unlock(&lock).await;
+        outcome
+    }
+
+    /// Takes the lock that excludes other healers. If two get a part each, both give way, so each tries again.
+    async fn lock_for_healing(&self, gfid: Gfid, domain: &str) -> Result<BrickLock, Errno> {
+        let attempt = || self.lock(self.whole_inode(gfid, domain, HEALER_PID), LockKind::Write, false);
+        match attempt().await {
+            Err(Errno::AGAIN) => {
+                let pause_us: u64 = 20 * u64::from(self.transport.new_gfid()[8]);
+                let _ = self.transport.sleep(std::time::Duration::from_micros(pause_us)).await;
+                attempt().await
+            }
+            lock => lock,
+        }
+    }
+
+    async fn heal_exclusively(self: &Arc<Self>, gfid: Gfid) -> Result<Outcome, Errno> {
+        let transaction: Joined = self.join_unchanged(gfid).await?;
+        let (found, mut dirty): (&Health, Vec<[u64; 2]>) =
+            (transaction.found(), vec![[0; 2]; self.numbers.len()]);
+        found.fragments(self.all()).for_each(|(brick, it)| dirty[brick] = it.dirty);
+        let (kind, was_in_order): (u32, bool) =
+            (found.kind(), found.good() == self.all() && dirty.iter().all(|it| *it == [0; 2]));
+        let has_damage: bool = !found.select(|it| it.damage.is_some()).is_empty();
+        self.reset_damaged(&transaction).await?;
+        drop(transaction);
+        if has_damage {
+            self.end_transaction(gfid).await;
+        }
+        self.heal_metadata(gfid).await?;
+        let copied_bytes: u64 = match kind {
+            FILE => Box::pin(self.heal_data(gfid)).await?,
+            DIRECTORY => Box::pin(self.heal_entries(gfid)).await.map(|()| 0)?,
+            _ => self.heal_special(gfid).await.map(|()| 0)?,
+        };
+        // Clients do not change the metadata of a brick whose data is stale.
+        self.heal_metadata(gfid).await?;
+        let transaction: Joined = self.join_unchanged(gfid).await?;
+        let found: &Health = transaction.found();
+        if !transaction.contents().journal.torn().is_empty() {
+            return Err(Errno::IO);
+        }
+        if transaction.good() != found.present() {
+            return Err(Errno::AGAIN);
+        }
+        if transaction.good() == self.all() {
+            let subtracted = |brick: usize| {
+                let now: [u64; 2] =
+                    found.fragments(BrickSet::one(brick)).next().map_or([0; 2], |(_, it)| it.dirty);
+                [DATA, METADATA].map(|counter| dirty[brick][counter].min(now[counter]).wrapping_neg())
+            };
+            self.add_dirty(gfid, self.all(), subtracted).await.require(self.numbers.len())?;
+        }
+        Ok(if was_in_order { Outcome::Skipped } else { Outcome::Healed { copied_bytes } })
+    }
+
+    async fn set_counters(
+        &self,
+        transaction: &Transaction,
+        brick: usize,
+        key: &str,
+        numbers: &[u64],
+    ) -> Result<(), Errno> {
+        let set = |target: &Target, number| target.set_xattr(number, key.as_bytes(), counters(numbers));
+        self.heal_brick(transaction, brick, set).await
+    }
+
+    /// Turns the bricks with invalid xattrs into ordinary sinks, if enough others are good.
+    async fn reset_damaged(self: &Arc<Self>, transaction: &Transaction) -> Result<(), Errno> {
+        let found: &Health = transaction.found();
+        if found.sources(DATA).is_empty() || found.sources(METADATA).is_empty() {
+            self.require_readable(transaction).await?;
+        }
+        for (brick, fragment) in found.fragments(found.select(|it| it.damage.is_some())) {
+            let what: String =
+                format!("brick {brick} has an invalid {}", fragment.damage.unwrap_or_default());
+            self.report(transaction.gfid(), found.sources(DATA), &what).await;
+            self.set_counters(transaction, brick, VERSION, &found.version().map(version::outdated)).await?;
+            self.set_counters(transaction, brick, DIRTY, &[0; 2]).await?;
+            self.heal_brick(transaction, brick, |target, number| {
+                target.remove_xattr(number, JOURNAL.as_bytes())
+            })
+            .await?;
+            if fragment.is_file() {
+                self.set_counters(transaction, brick, SIZE, &[0]).await?;
+                let config: u64 = fragment::config(self.code(), self.numbers.len());
+                self.set_counters(transaction, brick, CONFIG, &[config]).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn heal_metadata(self: &Arc<Self>, gfid: Gfid) -> Result<(), Errno> {
+        let mut transaction: Joined = self.join_unchanged(gfid).await?;
+        if transaction.good().len() >= self.data_bricks() && self.reconcile(&transaction).await? {
+            drop(transaction);
+            transaction = self.join_unchanged(gfid).await?;
+        }
+        let found: &Health = transaction.found();
+        let sinks: BrickSet = found.present().difference(found.sources(METADATA));
+        if sinks.is_empty() {
+            return Ok(());
+        }
+        let sources: Vec<(usize, BrickCopy)> = self.copies(&transaction, found.sources(METADATA)).await;
+        let wanted: &BrickCopy = self.prevailing(&sources)?;
+        for (sink, (own, _)) in self.copies(&transaction, sinks).await {
+            let Some((_, fragment)) = found.fragments(BrickSet::one(sink)).next() else { continue };
+            // A stored zero would pass for the start of an interrupted version step.
+            let is_stale: bool = !found.sources(DATA).contains(sink) && fragment.version[DATA] == 0;
+            let data: u64 =
+                if is_stale { version::outdated(found.version()[DATA]) } else { fragment.version[DATA] };
+            self.copy_metadata(&transaction, sink, &own, wanted).await?;
+            self.set_counters(&transaction, sink, VERSION, &[data, found.version()[METADATA]]).await?;
+        }
+        drop(transaction);
+        self.end_transaction(gfid).await;
+        Ok(())
+    }
+
+    /// Gives `sinks`, whose contents equal the good bricks', the good bricks' timestamps and data version.
+    async fn promote(&self, transaction: &Transaction, sinks: BrickSet) -> Result<(), Errno> {
+        let found: &Health = transaction.found();
+        let (_, source) =
+            found.fragments(transaction.require(self.data_bricks())?).next().ok_or(Errno::IO)?;
+        for (sink, fragment) in found.fragments(sinks) {
+            self.copy_times(transaction, sink, &source.attributes).await?;
+            self.set_counters(
+                transaction,
+                sink,
+                VERSION,
+                &[found.version()[DATA], fragment.version[METADATA]],
+            )
+            .await?;
+        }
+        Ok(())
+    }
+
+    /// Heals a symbolic link, FIFO, socket or device, which got its contents when it was created.
+    async fn heal_special(self: &Arc<Self>, gfid: Gfid) -> Result<(), Errno> {
+        let transaction: Joined = self.join_unchanged(gfid).await?;
+        self.promote(
+            &transaction,
+            transaction.found().present().difference(transaction.found().sources(DATA)),
+        )
+        .await?;
+        drop(transaction);
+        self.end_transaction(gfid).await;
+        Ok(())
+    }
+
+    /// Heals the names that lead to an inode, from the highest directory that some brick lacks downwards.
+    async fn heal_path(self: &Arc<Self>, gfid: Gfid) -> Result<(), Errno> {
+        let (mut names, mut inode): (Vec<Dentry>, Gfid) = (Vec::new(), gfid);
+        let mut health: Health = self.survey(inode).await;
+        while names.len() < DEPTH_MAX {
+            let mut located: Vec<Dentry> = Vec::new();
+            for holder in health.present().iter() {
+                let entry: Option<Dentry> =
+                    self.healer(holder).locate(inode, |(_, name)| is_parked(name)).await;
+                located.extend(entry.filter(|entry| !located.contains(entry)));
+            }
+            let Some((parent, _)) = located.iter().min_by_key(|(_, name)| is_parked(name)) else { break };
+            inode = *parent;
+            // Proper names are healed before parked ones.
+            located.sort_by_key(|(_, name)| !is_parked(name));
+            names.extend(located);
+            health = self.survey(inode).await;
+            if health.absent().is_empty() {
+                break;
+            }
+        }
+        for (parent, name) in names.iter().rev() {
+            let settled = self.settle_name(*parent, name).await;
+            self.end_transaction(*parent).await;
+            if settled.as_ref().is_err_and(|errno| !matches!(*errno, Errno::NOENT | Errno::STALE)) {
+                settled?;
+            }
+        }
+        Ok(())
+    }
+}

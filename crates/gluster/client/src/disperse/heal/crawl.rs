@@ -1,0 +1,146 @@
+//! The self-heal daemon's crawls of a disperse set's brick, and the list for `heal info`.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use futures_util::{StreamExt, stream};
+use gluster_format::{Gfid, ROOT};
+use uuid::Uuid;
+
+use super::Outcome;
+use crate::brick_set::BrickSet;
+use crate::disperse::health::Health;
+use crate::disperse::sink_entries::is_parked;
+use crate::disperse::{DisperseSet, locked};
+use crate::healer_client::{DirectoryReader, HealerClient, PENDING_INDEX};
+use crate::inode::{DIRECTORY, kind};
+use crate::{CrawlStats, Errno, HealEntry, HealStatus};
+
+/// The number of inodes that `heal info` looks up concurrently.
+const CONCURRENT_LOOKUPS: usize = 16;
+
+/// The counters of the running or most recent crawl. Only one crawl may run on a set at a time.
+#[derive(Default)]
+pub struct Progress(Mutex<CrawlStats>);
+
+impl DisperseSet {
+    /// The connected bricks, each with its server's UUID if the brick reports one.
+    pub async fn servers(&self) -> Vec<(usize, Option<Uuid>)> {
+        let ask = async |brick: usize| (brick, self.healer(brick).server().await);
+        futures_util::future::join_all(self.snapshot().still_connected().iter().map(&ask)).await
+    }
+
+    pub fn crawl_progress(&self) -> CrawlStats {
+        *locked(&self.progress.0)
+    }
+
+    pub const fn heal_timeout(&self) -> Duration {
+        self.options.heal_timeout()
+    }
+
+    /// Whether enough bricks are connected to recover interrupted writes, if not to heal a brick.
+    pub fn can_heal(&self) -> bool {
+        self.connection().is_some()
+    }
+
+    /// Makes the healers fill a new or replaced brick, by putting the root into the other bricks' indices.
+    pub async fn mark_empty(&self, empty: usize) -> Result<(), Errno> {
+        self.request_heal(ROOT, self.all().difference(BrickSet::one(empty))).await
+    }
+
+    async fn heal_and_count(self: &Arc<Self>, gfid: Gfid, compares_entries: bool) -> Result<Outcome, Errno> {
+        let outcome: Result<Outcome, Errno> = Box::pin(self.heal(gfid, compares_entries)).await;
+        let stats: &mut CrawlStats = &mut locked(&self.progress.0);
+        match outcome {
+            Ok(Outcome::Healed { copied_bytes }) => {
+                (stats.healed, stats.copied_bytes) = (stats.healed + 1, stats.copied_bytes + copied_bytes);
+            }
+            Ok(Outcome::Skipped) | Err(Errno::NOENT | Errno::STALE) => {}
+            Err(_) => stats.failed += 1,
+        }
+        outcome
+    }
+
+    /// Heals what a brick's index lists, or everything if `is_full`.
+    pub async fn crawl(self: &Arc<Self>, brick: usize, is_full: bool) -> Result<CrawlStats, Errno> {
+        *locked(&self.progress.0) = CrawlStats::default();
+        self.connection().ok_or(Errno::NOTCONN)?;
+        if is_full {
+            self.full_crawl(brick).await?;
+        } else {
+            self.index_crawl(brick).await?;
+        }
+        Ok(self.crawl_progress())
+    }
+
+    async fn index_crawl(self: &Arc<Self>, brick: usize) -> Result<(), Errno> {
+        // No index leads to a brick that was emptied by hand. A failure shows in the counters.
+        let _ = self.heal_and_count(ROOT, false).await;
+        let healer: &HealerClient = &self.healer(brick);
+        let index: Gfid = healer.index_gfid(PENDING_INDEX).await?;
+        let heal = async |name: Vec<u8>| {
+            let gfid: Option<Gfid> = Uuid::try_parse_ascii(&name).ok().map(Uuid::into_bytes);
+            let Some(gfid) = gfid else { return };
+            let has_failed: bool = self.heal_and_count(gfid, false).await.is_err();
+            if has_failed && self.survey(gfid).await.absent().contains(brick) {
+                healer.remove_internal_entry(index, &name, false).await;
+            }
+        };
+        let mut reader: DirectoryReader = match healer.open_directory(index).await {
+            Err(Errno::NOENT | Errno::STALE) => return Ok(()),
+            reader => reader?,
+        };
+        while let Some(names) = reader.next_names().await? {
+            stream::iter(names).for_each_concurrent(self.options.concurrent_heals(), &heal).await;
+        }
+        Ok(())
+    }
+
+    async fn full_crawl(self: &Arc<Self>, brick: usize) -> Result<(), Errno> {
+        let mut directories: Vec<Gfid> = vec![ROOT];
+        while let Some(directory) = directories.pop() {
+            // A failure shows in the counters.
+            let _ = self.heal_and_count(directory, true).await;
+            let mut reader: DirectoryReader = match self.healer(brick).open_directory(directory).await {
+                Err(Errno::NOENT | Errno::STALE) => continue,
+                reader => reader?,
+            };
+            while let Some(mut entries) = reader.next_entries().await? {
+                entries.retain(|(name, attributes)| attributes.gfid != Gfid::default() && !is_parked(name));
+                let subdirectories =
+                    entries.extract_if(.., |(_, attributes)| kind(attributes.mode) == DIRECTORY);
+                directories.extend(subdirectories.map(|(_, attributes)| attributes.gfid));
+                let heals =
+                    stream::iter(entries).map(|(_, attributes)| self.heal_and_count(attributes.gfid, false));
+                heals.buffer_unordered(self.options.concurrent_heals()).count().await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Reports each inode in a brick's index that needs healing.
+    pub async fn heal_info(&self, brick: usize, mut report: impl FnMut(HealEntry)) -> Result<(), Errno> {
+        let healer: &HealerClient = &self.healer(brick);
+        let entry = async |gfid: Gfid| {
+            let inode: Health = self.survey(gfid).await;
+            if !inode.present().contains(brick) || self.is_in_order(&inode) {
+                return None;
+            }
+            Some(HealEntry { gfid, path: healer.path(gfid).await, status: HealStatus::Pending })
+        };
+        let mut reader: DirectoryReader =
+            match healer.open_directory(healer.index_gfid(PENDING_INDEX).await?).await {
+                Err(Errno::NOENT | Errno::STALE) => return Ok(()),
+                reader => reader?,
+            };
+        while let Some(names) = reader.next_names().await? {
+            let gfids =
+                names.iter().filter_map(|name| Uuid::try_parse_ascii(name).ok()).map(Uuid::into_bytes);
+            let mut entries = stream::iter(gfids.map(&entry)).buffered(CONCURRENT_LOOKUPS);
+            while let Some(entry) = entries.next().await {
+                entry.into_iter().for_each(&mut report);
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,134 @@
+//! Rebuilds a file's fragments on the sinks, and checks those of the good bricks against each other.
+//!
+//! A sink is marked as being healed and emptied. From then on clients send it their writes, so each window needs
+//! to be copied only once. A client that cannot reach the sink steps the version of the other bricks.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use gluster_format::Gfid;
+use gluster_format::dict::Value;
+use gluster_format::fop::{Fsync, Request};
+
+use crate::Errno;
+use crate::brick_set::BrickSet;
+use crate::connection_snapshot::ConnectionSnapshot;
+use crate::disperse::DisperseSet;
+use crate::disperse::eager_lock::{Access, Joined};
+use crate::disperse::fragment::{DATA, METADATA, SIZE, VERSION};
+use crate::disperse::health::Health;
+use crate::disperse::journal::{EXTENT_STRIPES_MAX, JOURNAL};
+use crate::disperse::repair::Repaired;
+use crate::disperse::resize::set_length;
+use crate::disperse::target::Target;
+use crate::disperse::transaction::Transaction;
+use crate::disperse::version::HEALING;
+
+/// The bricks that a healer is rebuilding.
+struct Sinks {
+    bricks: BrickSet,
+    /// A brick that has reconnected since may have lost what it was sent.
+    connected: ConnectionSnapshot,
+}
+
+impl Sinks {
+    /// Gives up the sinks that have missed a change.
+    fn check(&mut self, transaction: &Transaction) {
+        let found: &Health = transaction.found();
+        let in_step =
+            found.select(|it| it.version[DATA] == found.version()[DATA] | HEALING && it.size == found.size());
+        self.bricks = transaction
+            .remaining(self.bricks.intersection(in_step))
+            .intersection(self.connected.still_connected());
+    }
+}
+
+impl DisperseSet {
+    /// Returns the number of bytes written to sinks.
+    pub(super) async fn heal_data(self: &Arc<Self>, gfid: Gfid) -> Result<u64, Errno> {
+        self.trim(&*self.join_unchanged(gfid).await?).await?;
+        let transaction: Joined = self.join_unchanged(gfid).await?;
+        let mut sinks: Sinks = self.empty_sinks(&transaction).await?;
+        let torn: Vec<Range<u64>> = transaction.contents().journal.torn().to_vec();
+        let is_rebuilding: bool = !sinks.bricks.is_empty();
+        // A file with torn stripes stays dirty. The rest of it is checked once they are overwritten.
+        let ranges: Vec<Range<u64>> = if is_rebuilding || torn.is_empty() {
+            vec![self.stripes_of(0..transaction.size())]
+        } else {
+            torn
+        };
+        drop(transaction);
+        self.end_transaction(gfid).await;
+        let window: u64 = self.options.heal_window() * self.transport.heal_unit_bytes() / self.stripe_bytes();
+        let mut copied_bytes: u64 = 0;
+        for Range { mut start, end } in ranges {
+            while start < end {
+                let stripes: Range<u64> = start..end.min(start + window.clamp(1, EXTENT_STRIPES_MAX));
+                let transaction: Joined = self.join(gfid, stripes.clone(), Access::Write).await?;
+                sinks.check(&transaction);
+                if is_rebuilding && sinks.bricks.is_empty() || !transaction.contents().undecided.is_empty() {
+                    return Err(Errno::NOTCONN);
+                }
+                let repaired: Repaired = self.repair(&transaction, &stripes, sinks.bricks).await?;
+                (sinks.bricks, copied_bytes) = (repaired.sinks, copied_bytes + repaired.copied_bytes);
+                // Holes are skipped where the bricks can find them.
+                let may_skip: bool = stripes.end < end && transaction.contents().journal.torn().is_empty();
+                let next = if may_skip {
+                    self.seek_stripe(&transaction, stripes.end, false).await.ok()
+                } else {
+                    None
+                };
+                start = next.unwrap_or(stripes.end);
+            }
+        }
+        if is_rebuilding {
+            self.finish_sinks(gfid, sinks).await?;
+        }
+        Ok(copied_bytes)
+    }
+
+    /// Marks the stale bricks as being healed, and turns their fragments into holes.
+    async fn empty_sinks(&self, transaction: &Transaction) -> Result<Sinks, Errno> {
+        self.require_readable(transaction).await?;
+        if !transaction.contents().undecided.is_empty() {
+            return Err(Errno::NOTCONN);
+        }
+        let found: &Health = transaction.found();
+        let bricks: BrickSet = found.present().difference(found.sources(DATA));
+        if !bricks.is_empty() && !found.is_dirty(DATA) {
+            self.request_heal(transaction.gfid(), found.sources(DATA)).await?;
+        }
+        for (sink, fragment) in found.fragments(bricks) {
+            let version: [u64; 2] = [found.version()[DATA] | HEALING, fragment.version[METADATA]];
+            self.set_counters(transaction, sink, VERSION, &version).await?;
+            self.set_counters(transaction, sink, SIZE, &[found.size()]).await?;
+            for length in [0, self.fragment_bytes(found.size())] {
+                self.heal_brick(transaction, sink, |target, number| set_length(target, number, length))
+                    .await?;
+            }
+        }
+        Ok(Sinks { bricks, connected: transaction.connected().clone() })
+    }
+
+    /// Flushes the sinks, and makes them good.
+    async fn finish_sinks(self: &Arc<Self>, gfid: Gfid, mut sinks: Sinks) -> Result<(), Errno> {
+        let flush = |target: &Target, number: usize| {
+            Request::Fsync(Fsync { gfid, fd: target.fd(number), ..Fsync::default() })
+        };
+        let transaction: Joined = self.join_unchanged(gfid).await?;
+        sinks.check(&transaction);
+        let journal: Option<Vec<u8>> = transaction.found().journal().map(|journal| journal.encode());
+        let copy_journal = |target: &Target, number: usize| match &journal {
+            Some(bytes) => target.set_xattr(number, JOURNAL.as_bytes(), Value::Binary(bytes.clone().into())),
+            None => target.remove_xattr(number, JOURNAL.as_bytes()),
+        };
+        for sink in sinks.bricks.iter() {
+            self.heal_brick(&transaction, sink, &copy_journal).await?;
+            self.heal_brick(&transaction, sink, flush).await?;
+        }
+        self.promote(&transaction, sinks.bricks).await?;
+        drop(transaction);
+        self.end_transaction(gfid).await;
+        Ok(())
+    }
+}

@@ -1,0 +1,229 @@
+//! Decides from the bricks' states of an inode which of them are good.
+
+use gluster_erasure::CHUNK_BYTES;
+
+use super::answers::groups;
+use super::fragment::{DATA, Fragment, METADATA};
+use super::journal::Journal;
+use super::version::{self, HEALING};
+use crate::Errno;
+use crate::brick_set::BrickSet;
+
+/// The state of an inode on all bricks of a set, at one time.
+#[derive(Debug)]
+pub struct Health {
+    fragments: Vec<Result<Fragment, Errno>>,
+    /// For each counter, the bricks that are up to date. Empty if they are too few to decode.
+    sources: [BrickSet; 2],
+    version: [u64; 2],
+    size: u64,
+}
+
+impl Health {
+    /// `fragments` has the state or the error of every brick.
+    pub fn new(fragments: Vec<Result<Fragment, Errno>>, data_bricks: usize) -> Self {
+        let mut health = Self { fragments, sources: [BrickSet::NONE; 2], version: [0; 2], size: 0 };
+        for counter in [DATA, METADATA] {
+            (health.version[counter], health.sources[counter]) =
+                health.agree_on_version(counter, data_bricks).unwrap_or_default();
+        }
+        if health.is_file() {
+            (health.size, health.sources[DATA]) = health.agree_on_size(data_bricks).unwrap_or_default();
+        }
+        health
+    }
+
+    pub fn fragments(&self, among: BrickSet) -> impl Iterator<Item = (usize, &Fragment)> {
+        among.iter().filter_map(|brick| Some((brick, self.fragments.get(brick)?.as_ref().ok()?)))
+    }
+
+    /// The bricks that have the inode in a state that `is_selected` accepts.
+    pub fn select(&self, is_selected: impl Fn(&Fragment) -> bool) -> BrickSet {
+        let all = self.fragments(BrickSet::first(self.fragments.len()));
+        all.filter(|(_, fragment)| is_selected(fragment)).map(|(brick, _)| brick).collect()
+    }
+
+    fn agree_on_version(&self, counter: usize, data_bricks: usize) -> Option<(u64, BrickSet)> {
+        let bricks: usize = self.fragments.len();
+        let candidates: BrickSet =
+            self.select(|it| it.damage.is_none() && it.version[counter] & HEALING == 0);
+        let versions = groups(self.fragments(candidates).map(|(brick, it)| (brick, it.version[counter])));
+        let complete_step = |&(stepped, group): &(u64, BrickSet)| {
+            // Nothing is acknowledged under a version until all its members have it. A member that has not
+            // taken the step therefore has the same contents.
+            let members: BrickSet = version::members(bricks, stepped)?;
+            let is_behind = |it: &Fragment| {
+                it.has_version && version::next(bricks, it.version[counter], members) == stepped
+            };
+            Some((
+                stepped,
+                group.union(self.select(is_behind).intersection(members).intersection(candidates)),
+            ))
+        };
+        let mut choices = versions.iter().copied().chain(versions.iter().filter_map(complete_step));
+        choices.find(|(_, group)| group.len() >= data_bricks)
+    }
+
+    /// Narrows the bricks of the current data version to those with the file's size and whole fragments.
+    fn agree_on_size(&self, data_bricks: usize) -> Option<(u64, BrickSet)> {
+        let current: BrickSet = self.sources[DATA];
+        let is_dirty: bool = self.fragments(current).any(|(_, it)| it.dirty[DATA] != 0);
+        let sizes: Vec<(u64, BrickSet)> = groups(self.fragments(current).map(|(brick, it)| (brick, it.size)));
+        let (mut size, group): (u64, BrickSet) = match *sizes.first()? {
+            (size, group) if group.len() >= data_bricks => (size, group),
+            // A change of the size was interrupted. Data is written before the size rises, and cut off after it
+            // falls, so the larger size is backed by data.
+            _ if is_dirty => (sizes.iter().map(|(size, _)| *size).max()?, current),
+            _ => return None,
+        };
+        let stripe_bytes: u64 = (data_bricks * CHUNK_BYTES) as u64;
+        if is_dirty {
+            // A power cut may have taken the end of an unfinished transaction from too many bricks.
+            let mut chunks: Vec<u64> =
+                self.fragments(group).map(|(_, it)| it.attributes.size / CHUNK_BYTES as u64).collect();
+            chunks.extend(self.possibly_current().iter().map(|_| u64::MAX));
+            chunks.sort_unstable_by_key(|count| std::cmp::Reverse(*count));
+            size = size.min(chunks[data_bricks - 1].saturating_mul(stripe_bytes));
+        }
+        let length: u64 = size.div_ceil(stripe_bytes) * CHUNK_BYTES as u64;
+        let fits = |it: &Fragment| it.attributes.size == length || is_dirty && it.attributes.size > length;
+        Some((size, self.select(fits).intersection(group))).filter(|(_, whole)| whole.len() >= data_bricks)
+    }
+
+    /// The unreachable bricks that the current data version does not show to be stale.
+    fn possibly_current(&self) -> BrickSet {
+        let members: Option<BrickSet> = version::members(self.fragments.len(), self.version[DATA]);
+        members.map_or(self.unreachable(), |members| members.intersection(self.unreachable()))
+    }
+
+    pub fn present(&self) -> BrickSet {
+        self.select(|_| true)
+    }
+
+    /// The bricks that lack the inode.
+    pub fn absent(&self) -> BrickSet {
+        let is_absent = |brick: &usize| matches!(self.fragments[*brick], Err(Errno::NOENT | Errno::STALE));
+        (0..self.fragments.len()).filter(is_absent).collect()
+    }
+
+    /// The bricks of which nothing is known.
+    pub fn unreachable(&self) -> BrickSet {
+        BrickSet::first(self.fragments.len()).difference(self.present()).difference(self.absent())
+    }
+
+    pub const fn sources(&self, counter: usize) -> BrickSet {
+        self.sources[counter]
+    }
+
+    /// The bricks that are up to date in both data and metadata.
+    pub const fn good(&self) -> BrickSet {
+        self.sources[DATA].intersection(self.sources[METADATA])
+    }
+
+    /// The bricks whose fragments a healer is rebuilding.
+    pub fn healing(&self) -> BrickSet {
+        self.select(|it| it.version[DATA] & HEALING != 0)
+    }
+
+    pub const fn version(&self) -> [u64; 2] {
+        self.version
+    }
+
+    pub const fn size(&self) -> u64 {
+        self.size
+    }
+
+    /// The inode's file type.
+    pub fn kind(&self) -> u32 {
+        let kinds =
+            self.fragments(self.present()).map(|(brick, it)| (brick, crate::inode::kind(it.attributes.mode)));
+        groups(kinds).first().map_or(0, |(kind, _)| *kind)
+    }
+
+    pub fn is_file(&self) -> bool {
+        self.kind() == crate::inode::FILE
+    }
+
+    /// Whether a transaction on the counter's sources is unfinished, or has missed a brick.
+    pub fn is_dirty(&self, counter: usize) -> bool {
+        self.fragments(self.sources[counter]).any(|(_, it)| it.dirty[counter] != 0)
+    }
+
+    /// Whether every overwrite of the file has ended and was flushed.
+    pub fn is_clean(&self) -> bool {
+        !self.is_dirty(DATA) && self.journal().is_none()
+    }
+
+    /// The latest journal of the bricks with good data.
+    pub fn journal(&self) -> Option<&Journal> {
+        let journals = self.fragments(self.sources[DATA]).filter_map(|(_, it)| it.journal.as_ref());
+        journals.max_by_key(|journal| journal.serial())
+    }
+
+    /// The sources that have yet to finish an interrupted change of the version or the size.
+    pub fn behind(&self) -> BrickSet {
+        let in_data = self.select(|it| it.version[DATA] != self.version[DATA] || it.size != self.size);
+        let in_metadata = self.select(|it| it.version[METADATA] != self.version[METADATA]);
+        in_data.intersection(self.sources[DATA]).union(in_metadata.intersection(self.sources[METADATA]))
+    }
+
+    /// Whether a client has left work that must be finished before the inode is used.
+    pub fn needs_recovery(&self) -> bool {
+        !self.behind().is_empty() || self.journal().is_some_and(|journal| !journal.extents().is_empty())
+    }
+
+    /// Each brick's state, for the log.
+    pub fn describe(&self) -> String {
+        let describe = |(brick, fragment): (usize, &Result<Fragment, Errno>)| match fragment {
+            Ok(Fragment { damage: Some(key), .. }) => format!("brick {brick} has an invalid {key}"),
+            Ok(Fragment { version: [data, metadata], size, attributes, .. }) => format!(
+                "brick {brick} has version {data:#x}/{metadata:#x}, size {size}, length {}",
+                attributes.size
+            ),
+            Err(errno) => format!("brick {brick} answers {errno:?}"),
+        };
+        let states: Vec<String> = self.fragments.iter().enumerate().map(describe).collect();
+        format!("too few bricks agree ({})", states.join("; "))
+    }
+
+    /// The highest number of granted and waiting locks on any brick.
+    pub fn locks(&self) -> i64 {
+        self.fragments(self.present()).map(|(_, it)| it.locks).max().unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use gluster_format::iatt::Iatt;
+
+    use super::*;
+
+    fn file(version: u64, size: u64, chunks: u64, dirty: u64) -> Result<Fragment, Errno> {
+        let attributes = Iatt { mode: 0o100_644, size: chunks * 512, ..Iatt::default() };
+        let (version, dirty) = ([version, 0], [dirty, 0]);
+        Ok(Fragment { attributes, version, has_version: true, dirty, size, ..Fragment::default() })
+    }
+
+    fn verdict(fragments: [Result<Fragment, Errno>; 3]) -> (u64, Vec<usize>) {
+        let health = Health::new(fragments.into(), 2);
+        (health.size(), health.good().iter().collect())
+    }
+
+    #[test]
+    fn an_interrupted_version_step_keeps_its_members_good() {
+        let stepped = version::next(3, 5, BrickSet::first(2));
+        let down = || Err(Errno::NOTCONN);
+        assert_eq!(verdict([file(stepped, 10, 1, 1), file(5, 10, 1, 0), down()]), (10, vec![0, 1]));
+        assert_eq!(verdict([file(stepped, 10, 1, 1), down(), file(5, 10, 1, 0)]), (0, vec![]));
+        assert_eq!(verdict([file(6, 10, 1, 1), file(5, 10, 1, 0), down()]), (0, vec![]));
+    }
+
+    #[test]
+    fn a_short_fragment_is_stale_and_two_are_damage_unless_a_write_was_unfinished() {
+        let lengths = |dirty, chunks: [u64; 3]| verdict(chunks.map(|chunks| file(1, 3000, chunks, dirty)));
+        assert_eq!(lengths(0, [3, 1, 3]), (3000, vec![0, 2]));
+        assert_eq!(lengths(0, [3, 1, 2]), (0, vec![]));
+        assert_eq!(lengths(1, [3, 1, 2]), (2048, vec![0, 2]));
+        assert_eq!(verdict([file(1, 3000, 3, 1), file(1, 3000, 1, 1), Err(Errno::NOTCONN)]), (0, vec![]));
+    }
+}

@@ -1,0 +1,223 @@
+//! Lists a directory from one good brick, and continues on another if that one disconnects.
+
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hasher};
+use std::sync::{Arc, Mutex};
+
+use gluster_format::Gfid;
+use gluster_format::dict::{Dict, Value};
+use gluster_format::fop::{
+    EntryPlus, Fsync, Listing, Lookup, OpenDir, OpenedFd, ReadDir, Release, Reply, Request,
+};
+use gluster_format::rpc::Caller;
+use rustc_hash::FxHashSet;
+
+use super::answers::{Answers, encode, success};
+use super::claims::ATTRIBUTES;
+use super::eager_lock::{Access, Joined};
+use super::fragment::{self, DATA, SIZE};
+use super::health::Health;
+use super::transaction::Change;
+use super::{DisperseSet, locked};
+use crate::Errno;
+use crate::brick_set::BrickSet;
+use crate::connection_snapshot::ConnectionSnapshot;
+use crate::inode::{FILE, kind};
+use crate::transport::RawReply;
+
+/// The xdata key by which LOOKUP tells whether a brick's index has entries.
+const HAS_PENDING: &str = "link-count";
+
+/// The most names that a listing remembers. A longer one fails with EIO if its brick disconnects.
+const NAMES_MAX: usize = 1 << 20;
+
+/// The directories that DHT has open, by descriptor. DHT reads each from start to end, one request at a time.
+#[derive(Default)]
+pub struct OpenDirectories(Mutex<BTreeMap<i64, OpenDirectory>>);
+
+struct OpenDirectory {
+    gfid: Gfid,
+    /// `None` before the first read.
+    source: Option<Source>,
+    /// The hashes of the names returned so far.
+    returned: FxHashSet<u64>,
+    /// The listing has started again on another brick, and skips the names in `returned`.
+    is_repeating: bool,
+}
+
+/// The brick that a directory is read from.
+struct Source {
+    brick: BrickSet,
+    connected: ConnectionSnapshot,
+    fd: i64,
+    offset: u64,
+    /// No inode awaits healing, so the brick's attributes of the entries are current.
+    has_current_attributes: bool,
+}
+
+impl DisperseSet {
+    /// No brick is called until the first read, which also checks the caller's permission.
+    pub(super) fn open_directory(&self, gfid: Gfid) -> RawReply {
+        let fd: i64 = self.new_fd();
+        let directory =
+            OpenDirectory { gfid, source: None, returned: FxHashSet::default(), is_repeating: false };
+        locked(&self.directories.0).insert(fd, directory);
+        success(OpenedFd { fd })
+    }
+
+    pub(super) fn release_directory(&self, fd: i64) -> Result<RawReply, Errno> {
+        let directory: OpenDirectory = locked(&self.directories.0).remove(&fd).ok_or(Errno::BADF)?;
+        if let Some(source) = directory.source {
+            self.close_directory(directory.gfid, &source.connected, source.brick, source.fd);
+        }
+        Ok(success(()))
+    }
+
+    fn close_directory(&self, gfid: Gfid, connected: &ConnectionSnapshot, brick: BrickSet, fd: i64) {
+        let request = |_| Request::ReleaseDir(Release { gfid, fd, ..Release::default() });
+        drop(self.send(connected, brick, &Caller::default(), request));
+    }
+
+    /// Opens a directory on a brick that has all its entries.
+    async fn choose_source(self: &Arc<Self>, caller: &Caller<'_>, gfid: Gfid) -> Result<Source, Errno> {
+        let mut lookup = Lookup { gfid, ..Lookup::default() };
+        fragment::request_state(&mut lookup.xdata, &self.name);
+        lookup.xdata.push(HAS_PENDING.as_bytes(), Value::Int(1));
+        let answers: Answers = self.ask_all(&Caller::default(), gfid, &Request::Lookup(lookup)).await;
+        let has_current_attributes: bool = answers
+            .decoded::<Reply<'_, ()>>()
+            .iter()
+            .all(|(_, reply)| reply.xdata.number(HAS_PENDING) == Some(0));
+        let mut sources: BrickSet = Health::new(self.fragments(&answers), self.data_bricks()).sources(DATA);
+        if sources.is_empty() {
+            let transaction: Joined = self.join(gfid, ATTRIBUTES, Access::Read).await?;
+            sources = self.require_readable(&transaction).await?;
+        }
+        for brick in self.read_order(&gfid, sources).into_iter().map(BrickSet::one) {
+            let connected: ConnectionSnapshot = self.snapshot();
+            let request = |_| Request::OpenDir(OpenDir { gfid, ..OpenDir::default() });
+            match self.send(&connected, brick, caller, request).await.take(brick) {
+                Err(Errno::NOTCONN) => {}
+                opened => {
+                    let fd: i64 = opened?.decode::<Reply<'_, OpenedFd>>()?.0.body.fd;
+                    return Ok(Source { brick, connected, fd, offset: 0, has_current_attributes });
+                }
+            }
+        }
+        Err(Errno::NOTCONN)
+    }
+
+    pub(super) async fn read_directory(
+        self: &Arc<Self>,
+        caller: &Caller<'_>,
+        read: &ReadDir<'_>,
+    ) -> Result<RawReply, Errno> {
+        let mut directory: OpenDirectory = locked(&self.directories.0).remove(&read.fd).ok_or(Errno::BADF)?;
+        let outcome: Result<RawReply, Errno> = self.next_page(caller, read, &mut directory).await;
+        let has_begun: bool = directory.source.is_some() || !directory.returned.is_empty();
+        locked(&self.directories.0).insert(read.fd, directory);
+        if outcome.is_err() {
+            // DHT does not close a directory after an error.
+            self.release_directory(read.fd)?;
+        }
+        // DHT skips the rest of a subvolume that is down, which would pass a partial listing off as whole.
+        outcome.map_err(|errno| {
+            if errno == Errno::NOTCONN && has_begun && self.connection().is_some() {
+                Errno::IO
+            } else {
+                errno
+            }
+        })
+    }
+
+    async fn next_page(
+        self: &Arc<Self>,
+        caller: &Caller<'_>,
+        read: &ReadDir<'_>,
+        directory: &mut OpenDirectory,
+    ) -> Result<RawReply, Errno> {
+        let mut xdata: Dict<'_> = read.xdata.clone();
+        xdata.set(SIZE.as_bytes(), Value::Uint(0));
+        loop {
+            let source: &mut Source = match &mut directory.source {
+                Some(source) => source,
+                empty => empty.insert(self.choose_source(caller, directory.gfid).await?),
+            };
+            let (fd, offset): (i64, u64) = (source.fd, source.offset);
+            let request = |_| Request::ReadDirP(ReadDir { fd, offset, xdata: xdata.clone(), ..*read });
+            let page: RawReply =
+                match self.send(&source.connected, source.brick, caller, request).await.take(source.brick) {
+                    Err(Errno::NOTCONN) if directory.returned.len() < NAMES_MAX => {
+                        (directory.source, directory.is_repeating) = (None, true);
+                        continue;
+                    }
+                    page => page?,
+                };
+            let (mut reply, _): (Reply<'_, Listing<EntryPlus<'_>>>, &[u8]) = page.decode()?;
+            let Some(last) = reply.body.0.last() else { return Ok(encode(&reply)) };
+            source.offset = last.offset;
+            reply.body.0.retain(|entry| {
+                let mut hasher: DefaultHasher = DefaultHasher::new();
+                hasher.write(&entry.name);
+                let is_repeated: bool =
+                    directory.is_repeating && directory.returned.contains(&hasher.finish());
+                directory.returned.extend((directory.returned.len() < NAMES_MAX).then(|| hasher.finish()));
+                !is_repeated
+            });
+            reply
+                .body
+                .0
+                .iter_mut()
+                .for_each(|entry| self.present_entry(entry, source.has_current_attributes));
+            if !reply.body.0.is_empty() {
+                return Ok(encode(&reply));
+            }
+        }
+    }
+
+    /// Gives an entry the file's size. Attributes that may be stale are marked as not valid.
+    fn present_entry(&self, entry: &mut EntryPlus<'_>, is_current: bool) {
+        let stored: Option<&[u8]> = entry.values.get(SIZE).and_then(Value::as_bytes);
+        let size: Option<u64> = stored.and_then(|bytes| bytes.try_into().ok()).map(u64::from_be_bytes);
+        let is_file: bool = kind(entry.attributes.mode) == FILE;
+        if !is_current || is_file && size.is_none_or(|size| size > i64::MAX as u64) {
+            entry.attributes.flags = 0;
+        }
+        if is_file {
+            entry.attributes = self.file_attributes(entry.attributes.clone(), size.unwrap_or_default());
+        }
+    }
+
+    /// Flushes a directory on `bricks`, and returns their answers.
+    pub(super) async fn flush_directory(
+        &self,
+        connected: &ConnectionSnapshot,
+        gfid: Gfid,
+        bricks: BrickSet,
+    ) -> Answers {
+        let caller: &Caller<'_> = &Caller::default();
+        let open = |_| Request::OpenDir(OpenDir { gfid, ..OpenDir::default() });
+        let opened: Answers = self.send(connected, bricks, caller, open).await;
+        let fds: BTreeMap<usize, i64> = opened
+            .decoded::<Reply<'_, OpenedFd>>()
+            .into_iter()
+            .map(|(brick, reply)| (brick, reply.body.fd))
+            .collect();
+        let flush = |brick: usize| Request::FsyncDir(Fsync { gfid, fd: fds[&brick], ..Fsync::default() });
+        let answers: Answers = self.send(connected, fds.keys().copied().collect(), caller, flush).await;
+        fds.iter().for_each(|(brick, fd)| self.close_directory(gfid, connected, BrickSet::one(*brick), *fd));
+        answers
+    }
+
+    pub(super) async fn sync_directory(self: &Arc<Self>, gfid: Gfid) -> Result<RawReply, Errno> {
+        let transaction: Joined = self.join(gfid, ATTRIBUTES, Access::Sync).await?;
+        let good: BrickSet = self.require_readable(&transaction).await?;
+        let answers: Answers = self.flush_directory(transaction.connected(), gfid, good).await;
+        let done: BrickSet = answers.require(self.data_bricks())?;
+        // A brick that has not flushed may lose entries, even if it has missed none.
+        if done != self.all() {
+            self.confirm(&transaction, Change::Data, done).await?;
+        }
+        Ok(success(()))
+    }
+}

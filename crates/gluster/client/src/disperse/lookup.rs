@@ -1,0 +1,156 @@
+//! LOOKUP and STAT.
+//!
+//! Every acknowledged change has reached enough bricks to decode, and any two such groups overlap. An answer on
+//! which that many bricks agree is therefore current, and needs no lock.
+
+use std::sync::Arc;
+
+use gluster_format::Gfid;
+use gluster_format::dict::Dict;
+use gluster_format::fop::{Attributes, Lookup, Reply, Request, Stat};
+use gluster_format::iatt::Iatt;
+use gluster_format::rpc::Caller;
+use gluster_format::xdr::Xdr;
+
+use super::DisperseSet;
+use super::answers::{Answers, groups};
+use super::fragment::{self, DATA, Fragment, PREFIX};
+use super::metadata::{Metadata, shared_xattrs};
+use super::target::Target;
+use crate::Errno;
+use crate::brick_set::BrickSet;
+use crate::inode::{FILE, kind};
+use crate::transport::RawReply;
+
+/// The attributes with which a reply to LOOKUP, STAT or the creation of a name begins.
+pub fn attributes_in(reply: &RawReply) -> Result<Iatt, Errno> {
+    Ok(reply.decode::<Reply<'_, Attributes>>()?.0.body.attributes)
+}
+
+fn metadata_in(reply: &RawReply) -> Result<Metadata, Errno> {
+    let (Reply { xdata, body, .. }, _) = reply.decode::<Reply<'_, Attributes>>()?;
+    Ok(Metadata::new(&body.attributes, shared_xattrs(&xdata)))
+}
+
+impl DisperseSet {
+    pub(super) async fn lookup(
+        self: &Arc<Self>,
+        caller: &Caller<'_>,
+        lookup: &Lookup<'_>,
+    ) -> Result<RawReply, Errno> {
+        let mut lookup: Lookup<'_> = lookup.clone();
+        fragment::request_state(&mut lookup.xdata, &self.name);
+        let mut answers: Answers = self.ask_all(caller, lookup.gfid, &Request::Lookup(lookup.clone())).await;
+        if !lookup.name.is_empty() {
+            let gfid: Gfid = match self.unanimous_name(&answers) {
+                Some(gfid) => gfid?,
+                None => {
+                    answers = Answers::default();
+                    Box::pin(self.settle_name(lookup.parent, &lookup.name))
+                        .await?
+                        .inode
+                        .ok_or(Errno::NOENT)?
+                }
+            };
+            lookup = Lookup { gfid, xdata: lookup.xdata, ..Lookup::default() };
+            let described: Result<RawReply, Errno> =
+                self.describe(caller, gfid, Request::Lookup(lookup), answers).await;
+            return described.map_err(|errno| if errno == Errno::STALE { Errno::NOENT } else { errno });
+        }
+        self.describe(caller, lookup.gfid, Request::Lookup(lookup), answers).await
+    }
+
+    /// The inode that a name refers to, or the lookup's error, unless the bricks disagree. A majority is not
+    /// enough: it can deny both names of an interrupted rename.
+    pub(super) fn unanimous_name(&self, answers: &Answers) -> Option<Result<Gfid, Errno>> {
+        let lacking_parent: BrickSet = answers.failed_with(Errno::STALE);
+        if lacking_parent.len() > self.redundancy() {
+            return Some(Err(Errno::STALE));
+        }
+        let keys = answers.iter().filter(|(brick, _)| !lacking_parent.contains(*brick));
+        let keys = keys.map(|(brick, answer)| (brick, answer.and_then(attributes_in).map(|it| it.gfid)));
+        match groups(keys.filter(|(_, key)| *key != Err(Errno::NOTCONN)))[..] {
+            [(verdict, bricks)] if bricks.len() >= self.data_bricks() => Some(verdict),
+            [] | [_] => Some(Err(Errno::NOTCONN)),
+            _ => None,
+        }
+    }
+
+    pub(super) async fn stat(
+        self: &Arc<Self>,
+        caller: &Caller<'_>,
+        gfid: Gfid,
+        xdata: &Dict<'_>,
+    ) -> Result<RawReply, Errno> {
+        let mut xdata: Dict<'_> = xdata.clone();
+        fragment::request_state(&mut xdata, &self.name);
+        let request: Request<'_> = Request::Stat(Stat { gfid, xdata });
+        let answers: Answers = self.ask_all(caller, gfid, &request).await;
+        self.describe(caller, gfid, request, answers).await
+    }
+
+    /// Sends a request about an inode to all bricks, without a lock.
+    pub(super) async fn ask_all(&self, caller: &Caller<'_>, gfid: Gfid, request: &Request<'_>) -> Answers {
+        let target: Target = self.target(gfid);
+        let request = |brick: usize| target.address(self.numbers[brick], request.clone());
+        self.send(&self.snapshot(), self.all(), caller, request).await
+    }
+
+    /// Builds the reply to a LOOKUP or STAT from the bricks' `answers`, or repeats it under a lock.
+    async fn describe(
+        self: &Arc<Self>,
+        caller: &Caller<'_>,
+        gfid: Gfid,
+        request: Request<'_>,
+        answers: Answers,
+    ) -> Result<RawReply, Errno> {
+        if let Some((brick, size)) = self.agreed_description(gfid, &answers)? {
+            return self.present(&answers.take(BrickSet::one(brick))?, size);
+        }
+        let (reply, size): (RawReply, Option<u64>) =
+            Box::pin(self.ask_good(caller, gfid, &request, metadata_in)).await?;
+        // A file that has lost too many fragments keeps a size, so that reading it fails instead of ending.
+        let stored = |reply: &RawReply| {
+            let (Reply { xdata, body, .. }, _) = reply.decode::<Reply<'_, Attributes>>().ok()?;
+            let fragment: Fragment = Fragment::read(body.attributes, &xdata, self.code(), self.numbers.len());
+            let by_length: u64 = fragment.attributes.size.saturating_mul(self.data_bricks() as u64);
+            Some(if fragment.damage.is_some() || fragment.size == 0 { by_length } else { fragment.size })
+        };
+        self.present(&reply, size.or_else(|| stored(&reply)).unwrap_or_default())
+    }
+
+    /// The brick whose answer is current, and the file's size, if the answers show that without a lock.
+    fn agreed_description(&self, gfid: Gfid, answers: &Answers) -> Result<Option<(usize, u64)>, Errno> {
+        let fragments: Vec<Result<Fragment, Errno>> = self.fragments(answers);
+        let keys = answers.iter().filter_map(|(brick, answer)| {
+            let it: &Fragment = fragments[brick].as_ref().ok().filter(|it| it.damage.is_none())?;
+            let is_whole: bool = !it.is_file() || it.attributes.size >= self.fragment_bytes(it.size);
+            let links: u32 = if it.is_file() { it.attributes.nlink } else { 0 };
+            is_whole.then_some((brick, (metadata_in(answer.ok()?).ok()?, it.version, it.size, links)))
+        });
+        let agreed: BrickSet = groups(keys).first().map_or(BrickSet::NONE, |(_, bricks)| *bricks);
+        if agreed.len() < self.data_bricks() {
+            let error: Errno = answers.error(self.data_bricks());
+            return if matches!(error, Errno::IO | Errno::NOTCONN) { Ok(None) } else { Err(error) };
+        }
+        let members = || agreed.iter().filter_map(|brick| Some((brick, fragments[brick].as_ref().ok()?)));
+        // Upstream's client stores the size only when it releases its lock.
+        let is_being_written: bool =
+            members().any(|(_, it)| it.is_file() && it.dirty[DATA] > 0 && it.locks > 0);
+        let latest = members().max_by_key(|(_, it)| (it.attributes.ctime, it.attributes.ctime_nsec));
+        Ok(latest.filter(|_| !is_being_written || self.holds_lock(&gfid)).map(|(brick, it)| (brick, it.size)))
+    }
+
+    /// Rewrites a brick's reply that begins with an inode's attributes, given the size if it is a regular file.
+    pub(super) fn present(&self, reply: &RawReply, size: u64) -> Result<RawReply, Errno> {
+        let (mut head, rest): (Reply<'_, Attributes>, &[u8]) = reply.decode()?;
+        if kind(head.body.attributes.mode) == FILE {
+            head.body.attributes = self.file_attributes(head.body.attributes, size);
+        }
+        head.xdata.pairs.retain(|(key, _)| !key.starts_with(PREFIX.as_bytes()));
+        let mut record: Vec<u8> = Vec::with_capacity(reply.record.len());
+        head.write(&mut record);
+        record.extend_from_slice(rest);
+        Ok(RawReply { record, results: 0 })
+    }
+}

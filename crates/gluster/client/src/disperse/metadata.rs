@@ -1,0 +1,330 @@
+//! An inode's mode, owner and xattrs, of which every brick has a full copy.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use gluster_format::dict::{Dict, Value};
+use gluster_format::fop::{GetXattr, Reply, Request, SetAttr, Values};
+use gluster_format::iatt::Iatt;
+use gluster_format::rpc::Caller;
+use gluster_format::{Gfid, brick};
+
+use super::DisperseSet;
+use super::answers::{Answers, encode, groups};
+use super::claims::{ATTRIBUTES, EVERYTHING};
+use super::eager_lock::{Access, Joined};
+use super::fragment::{METADATA, PREFIX};
+use super::lookup::attributes_in;
+use super::target::Target;
+use super::transaction::{Change, Transaction};
+use crate::Errno;
+use crate::brick_set::BrickSet;
+use crate::healer_client::HEALER_PID;
+use crate::inode::{SYMBOLIC_LINK, kind};
+use crate::transport::RawReply;
+
+/// The masks of SETATTR for mode and owner, and for all three timestamps.
+const SET_OWNER: i32 = 0x2 | 0x4;
+const SET_MODE: i32 = 0x1;
+const SET_TIMES: i32 = 0x10 | 0x20 | 0x40;
+
+type Xattrs = BTreeMap<Vec<u8>, Vec<u8>>;
+
+/// The metadata that must be equal on all good bricks.
+#[derive(Clone, PartialEq)]
+pub struct Metadata {
+    mode: u32,
+    owner: (u32, u32),
+    xattrs: Xattrs,
+}
+
+impl Metadata {
+    pub const fn new(attributes: &Iatt, xattrs: Xattrs) -> Self {
+        Self { mode: attributes.mode, owner: (attributes.uid, attributes.gid), xattrs }
+    }
+}
+
+/// One brick's copy of an inode's metadata, and its attributes with the timestamps.
+pub type BrickCopy = (Metadata, Iatt);
+
+/// The xattrs among `values`, without those that each brick keeps for itself.
+pub fn shared_xattrs(values: &Dict<'_>) -> Xattrs {
+    const NAMESPACES: [&str; 4] = ["user.", "trusted.", "system.", "security."];
+    const LOCAL: [&str; 7] = [
+        PREFIX,
+        brick::GFID,
+        brick::VOLUME_ID,
+        brick::MDATA,
+        "trusted.pgfid.",
+        "trusted.glusterfs.quota.",
+        "security.selinux",
+    ];
+    let has_prefix = |key: &[u8], prefixes: &[&str]| prefixes.iter().any(|it| key.starts_with(it.as_bytes()));
+    let is_limit = |key: &[u8]| key.starts_with(b"trusted.glusterfs.quota.limit-");
+    let shared = values
+        .pairs
+        .iter()
+        .filter(|(key, _)| has_prefix(key, &NAMESPACES) && (!has_prefix(key, &LOCAL) || is_limit(key)));
+    shared.filter_map(|(key, value)| Some((key.to_vec(), value.as_bytes()?.to_vec()))).collect()
+}
+
+fn xattrs_in(reply: &RawReply) -> Result<Xattrs, Errno> {
+    Ok(shared_xattrs(&reply.decode::<Reply<'_, Values<'_>>>()?.0.body.values))
+}
+
+/// Extracts the part of a reply on which the bricks have to agree.
+type VoteKey = fn(&RawReply) -> Result<Xattrs, Errno>;
+
+impl DisperseSet {
+    /// Sends a request to the good bricks under a lock, and returns the answer that most give, with the file's
+    /// size. If the answers differ in their `key`, the bricks' metadata is reconciled first. An inode without
+    /// enough good bricks gets an answer but no size, so that it can be listed and removed.
+    pub(super) async fn ask_good<K: PartialEq>(
+        self: &Arc<Self>,
+        caller: &Caller<'_>,
+        gfid: Gfid,
+        request: &Request<'_>,
+        key: fn(&RawReply) -> Result<K, Errno>,
+    ) -> Result<(RawReply, Option<u64>), Errno> {
+        let mut transaction: Joined = self.join(gfid, ATTRIBUTES, Access::Read).await?;
+        let mut is_reconciled: bool = false;
+        loop {
+            let (bricks, is_intact): (BrickSet, bool) = match self.require_readable(&transaction).await {
+                Err(Errno::IO) => (transaction.found().present(), false),
+                good => (good?, true),
+            };
+            let target: Target = self.target(gfid);
+            let addressed = |brick: usize| target.address(self.numbers[brick], request.clone());
+            let answers: Answers = self.send(transaction.connected(), bricks, caller, addressed).await;
+            let groups: Vec<BrickSet> = answers.vote(key).into_iter().map(|(_, group)| group).collect();
+            if groups.iter().map(|group| group.len()).sum::<usize>() < self.data_bricks() {
+                return Err(Errno::NOTCONN);
+            }
+            if groups.len() == 1 || is_reconciled || !is_intact {
+                return Ok((answers.take(groups[0])?, is_intact.then(|| transaction.size())));
+            }
+            drop(transaction);
+            transaction = self.join(gfid, EVERYTHING, Access::Write).await?;
+            self.reconcile(&transaction).await?;
+            is_reconciled = true;
+        }
+    }
+
+    /// Answers a request that reads metadata: without a lock if enough bricks agree on the `key`.
+    async fn ask<K: PartialEq>(
+        self: &Arc<Self>,
+        caller: &Caller<'_>,
+        gfid: Gfid,
+        request: &Request<'_>,
+        key: fn(&RawReply) -> Result<K, Errno>,
+    ) -> Result<RawReply, Errno> {
+        let answers: Answers = self.ask_all(caller, gfid, request).await;
+        let agreed: BrickSet = answers.vote(key).first().map_or(BrickSet::NONE, |(_, group)| *group);
+        if agreed.len() >= self.data_bricks() {
+            return answers.take(agreed);
+        }
+        Ok(Box::pin(self.ask_good(caller, gfid, request, key)).await?.0)
+    }
+
+    /// READLINK and ACCESS, whose replies can differ only in their status.
+    pub(super) async fn read_metadata(
+        self: &Arc<Self>,
+        caller: &Caller<'_>,
+        gfid: Gfid,
+        request: &Request<'_>,
+    ) -> Result<RawReply, Errno> {
+        self.ask(caller, gfid, request, |_| Ok(())).await
+    }
+
+    pub(super) async fn get_xattr(
+        self: &Arc<Self>,
+        caller: &Caller<'_>,
+        get: &GetXattr<'_>,
+    ) -> Result<RawReply, Errno> {
+        let request: Request<'_> = Request::GetXattr(get.clone());
+        if !get.name.starts_with(b"glusterfs.") {
+            return self.ask(caller, get.gfid, &request, xattrs_in).await;
+        }
+        // A virtual xattr, such as a path, need not be the same on all bricks.
+        let answers: Answers = self.ask_all(caller, get.gfid, &request).await;
+        let text = |reply: &RawReply| {
+            Ok(reply.decode::<Reply<'_, Values<'_>>>()?.0.body.values.text(&get.name).map(<[u8]>::to_vec))
+        };
+        let commonest: BrickSet = answers.vote(text).first().ok_or(Errno::NOTCONN)?.1;
+        answers.take(commonest)
+    }
+
+    /// SETATTR, SETXATTR, REMOVEXATTR and XATTROP.
+    pub(super) async fn change_metadata(
+        self: &Arc<Self>,
+        caller: &Caller<'_>,
+        request: &Request<'_>,
+    ) -> Result<RawReply, Errno> {
+        let (gfid, key): (Gfid, VoteKey) = match request {
+            Request::SetAttr(set) => (set.gfid, |_| Ok(Xattrs::new())),
+            Request::FSetAttr(set) => (set.gfid, |_| Ok(Xattrs::new())),
+            Request::SetXattr(set) => (set.gfid, |_| Ok(Xattrs::new())),
+            Request::RemoveXattr(remove) => (remove.gfid, |_| Ok(Xattrs::new())),
+            Request::XattrOp(add) => (add.gfid, xattrs_in),
+            Request::FXattrOp(add) => (add.gfid, xattrs_in),
+            _ => return Err(Errno::INVAL),
+        };
+        let transaction: Joined = self.join(gfid, ATTRIBUTES, Access::Write).await?;
+        self.require_readable(&transaction).await?;
+        if transaction.found().is_dirty(METADATA) {
+            // A change on top of an interrupted one could have a different outcome on each brick.
+            Box::pin(self.reconcile(&transaction)).await?;
+        }
+        let target: Target = self.target(gfid);
+        let addressed = |brick: usize| target.address(self.numbers[brick], request.clone());
+        let (answers, agreed) = self.apply(&[&transaction], Change::Metadata, caller, addressed, key).await;
+        let (reply, size): (RawReply, u64) = (answers.take(agreed?)?, transaction.size());
+        if !transaction.found().is_file() {
+            return Ok(reply);
+        }
+        match request {
+            Request::SetAttr(_) | Request::FSetAttr(_) => self.sized_reply(&reply, 0, [size; 2]),
+            Request::XattrOp(_) | Request::FXattrOp(_) => Ok(reply),
+            _ => {
+                let (mut reply, _): (Reply<'_, ()>, &[u8]) = reply.decode()?;
+                for (_, value) in &mut reply.xdata.pairs {
+                    if let Value::Iatt(attributes) = value {
+                        **attributes = self.file_attributes((**attributes).clone(), size);
+                    }
+                }
+                Ok(encode(&reply))
+            }
+        }
+    }
+
+    /// Reads the metadata of those of `bricks` that answer.
+    pub(super) async fn copies(
+        &self,
+        transaction: &Transaction,
+        bricks: BrickSet,
+    ) -> Vec<(usize, BrickCopy)> {
+        let gfid: Gfid = transaction.gfid();
+        let list = |target: &Target, number| {
+            target.address(number, Request::GetXattr(GetXattr { gfid, ..Default::default() }))
+        };
+        let (stats, lists): (Answers, Answers) = futures_util::future::join(
+            self.send_own(transaction, bricks, |target, number| target.stat(number, Dict::ABSENT)),
+            self.send_own(transaction, bricks, list),
+        )
+        .await;
+        let copies = stats.iter().zip(lists.iter()).filter_map(|((brick, stat), (_, list))| {
+            let attributes: Iatt = stat.and_then(attributes_in).ok()?;
+            Some((brick, (Metadata::new(&attributes, list.and_then(xattrs_in).ok()?), attributes)))
+        });
+        copies.collect()
+    }
+
+    /// Selects the copy that enough bricks to decode have. If there is none, a change has reached only some
+    /// bricks, and the copy that was changed last completes it.
+    pub(super) fn prevailing<'a>(&self, copies: &'a [(usize, BrickCopy)]) -> Result<&'a BrickCopy, Errno> {
+        if copies.len() < self.data_bricks() {
+            return Err(Errno::NOTCONN);
+        }
+        let largest: BrickSet = groups(copies.iter().map(|(brick, copy)| (*brick, &copy.0)))[0].1;
+        let rank = |(brick, (metadata, attributes)): &&(usize, BrickCopy)| {
+            let is_decisive: bool = largest.len() >= self.data_bricks() && largest.contains(*brick);
+            (
+                is_decisive,
+                attributes.ctime,
+                attributes.ctime_nsec,
+                metadata.xattrs.len(),
+                largest.contains(*brick),
+            )
+        };
+        copies.iter().max_by_key(rank).map(|(_, copy)| copy).ok_or(Errno::NOTCONN)
+    }
+
+    /// Makes the metadata of the good bricks equal. Returns whether it differed.
+    pub(super) async fn reconcile(&self, transaction: &Transaction) -> Result<bool, Errno> {
+        let copies: Vec<(usize, BrickCopy)> =
+            self.copies(transaction, transaction.require(self.data_bricks())?).await;
+        let wanted: &BrickCopy = self.prevailing(&copies)?;
+        if copies.iter().all(|(_, copy)| copy.0 == wanted.0) {
+            return Ok(false);
+        }
+        self.prepare(transaction, Change::Metadata).await?;
+        let mut done: BrickSet = BrickSet::NONE;
+        for (brick, (own, _)) in &copies {
+            if *own == wanted.0 || self.copy_metadata(transaction, *brick, own, wanted).await.is_ok() {
+                done = done.with(*brick);
+            }
+        }
+        self.confirm(transaction, Change::Metadata, done).await.map(|()| true)
+    }
+
+    /// Sends one brick a request that changes it on a healer's behalf.
+    pub(super) async fn heal_brick<'r>(
+        &self,
+        transaction: &Transaction,
+        brick: usize,
+        request: impl Fn(&Target, usize) -> Request<'r>,
+    ) -> Result<(), Errno> {
+        let (one, target): (BrickSet, Target) =
+            (BrickSet::one(brick), self.writable_target(transaction.gfid()));
+        let caller = Caller { pid: HEALER_PID, ..Caller::default() };
+        let answers =
+            self.send(transaction.connected(), one, &caller, |_| request(&target, self.numbers[brick]));
+        answers.await.take(one).map(drop)
+    }
+
+    async fn set_attributes(
+        &self,
+        transaction: &Transaction,
+        brick: usize,
+        like: &Iatt,
+        valid: i32,
+    ) -> Result<(), Errno> {
+        let set = SetAttr { gfid: transaction.gfid(), attributes: like.clone(), valid, ..SetAttr::default() };
+        self.heal_brick(transaction, brick, |target, number| {
+            target.address(number, Request::SetAttr(set.clone()))
+        })
+        .await
+    }
+
+    pub(super) async fn copy_times(
+        &self,
+        transaction: &Transaction,
+        brick: usize,
+        like: &Iatt,
+    ) -> Result<(), Errno> {
+        self.set_attributes(transaction, brick, like, SET_TIMES).await
+    }
+
+    /// Changes one brick's metadata from `own` to `wanted`. The timestamps come last, so that an interrupted
+    /// copy does not prevail.
+    pub(super) async fn copy_metadata(
+        &self,
+        transaction: &Transaction,
+        brick: usize,
+        own: &Metadata,
+        (wanted, attributes): &BrickCopy,
+    ) -> Result<(), Errno> {
+        let has_other_owner: bool = own.owner != wanted.owner;
+        if has_other_owner {
+            self.set_attributes(transaction, brick, attributes, SET_OWNER).await?;
+        }
+        if (has_other_owner || own.mode != wanted.mode) && kind(wanted.mode) != SYMBOLIC_LINK {
+            self.set_attributes(transaction, brick, attributes, SET_MODE).await?;
+        }
+        for key in own.xattrs.keys() {
+            if !wanted.xattrs.contains_key(key) {
+                self.heal_brick(transaction, brick, |target, number| target.remove_xattr(number, key))
+                    .await?;
+            }
+        }
+        for (key, value) in &wanted.xattrs {
+            // chown(2) drops `security.capability`.
+            if has_other_owner || own.xattrs.get(key) != Some(value) {
+                let set =
+                    |target: &Target, number| target.set_xattr(number, key, Value::Binary(value.into()));
+                self.heal_brick(transaction, brick, set).await?;
+            }
+        }
+        self.copy_times(transaction, brick, attributes).await
+    }
+}

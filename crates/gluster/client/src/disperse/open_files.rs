@@ -1,0 +1,252 @@
+//! The files that DHT has open on a disperse set, each with its descriptors on the bricks.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+use gluster_format::Gfid;
+use gluster_format::fop::{ANONYMOUS_FD, LockRange, Open, OpenedFd, Release, Reply, Request};
+use gluster_format::rpc::Caller;
+
+use super::answers::{Answers, success};
+use super::target::Target;
+use super::{DisperseSet, locked};
+use crate::Errno;
+use crate::brick_set::BrickSet;
+use crate::connection_snapshot::ConnectionSnapshot;
+use crate::handle::{O_APPEND, O_TRUNC};
+use crate::transport::{RawReply, Transport};
+
+const O_ACCMODE: u32 = 3;
+const O_WRONLY: u32 = 1;
+const O_RDWR: u32 = 2;
+const O_CREAT_AND_EXCL: u32 = 0o300;
+
+/// The flags for the bricks. A write goes to whole stripes at computed offsets, and may have to read them first.
+pub const fn brick_flags(flags: u32) -> u32 {
+    let access: u32 = if flags & O_ACCMODE == O_WRONLY { O_RDWR } else { flags & O_ACCMODE };
+    flags & !(O_ACCMODE | O_APPEND | O_TRUNC) | access
+}
+
+/// An open file. Dropping it closes its descriptors.
+pub struct OpenFile {
+    gfid: Gfid,
+    /// The flags that the application gave.
+    flags: u32,
+    transport: Arc<dyn Transport>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// By transport number: a descriptor, and the connection to which it belongs.
+    descriptors: BTreeMap<usize, (Option<u32>, i64)>,
+    /// The POSIX locks held through this file.
+    locks: Vec<LockRange<'static>>,
+    has_lost_locks: bool,
+}
+
+impl OpenFile {
+    pub const fn gfid(&self) -> Gfid {
+        self.gfid
+    }
+
+    pub const fn flags(&self) -> u32 {
+        self.flags
+    }
+
+    pub fn fd(&self, number: usize) -> i64 {
+        let known: Option<(Option<u32>, i64)> = locked(&self.state).descriptors.get(&number).copied();
+        let current = known.filter(|(connection, _)| *connection == self.transport.connection(number));
+        current.map_or(ANONYMOUS_FD, |(_, fd)| fd)
+    }
+
+    pub fn locks(&self) -> Vec<LockRange<'static>> {
+        locked(&self.state).locks.clone()
+    }
+
+    pub fn change_locks(&self, change: impl FnOnce(&mut Vec<LockRange<'static>>)) {
+        change(&mut locked(&self.state).locks);
+    }
+
+    pub fn lose_locks(&self) {
+        locked(&self.state).has_lost_locks = true;
+    }
+
+    fn close(&self, number: usize, (connection, fd): (Option<u32>, i64)) {
+        if connection == self.transport.connection(number) {
+            let request = Request::Release(Release { gfid: self.gfid, fd, ..Release::default() });
+            drop(self.transport.call(number, &Caller::default(), &request, &[]));
+        }
+    }
+}
+
+impl Drop for OpenFile {
+    fn drop(&mut self) {
+        let descriptors = std::mem::take(&mut locked(&self.state).descriptors);
+        descriptors.into_iter().for_each(|(number, descriptor)| self.close(number, descriptor));
+    }
+}
+
+/// The open files, by gfid and by the descriptor that DHT knows.
+#[derive(Default)]
+pub struct OpenFiles(Mutex<BTreeMap<(Gfid, i64), Arc<OpenFile>>>);
+
+impl OpenFiles {
+    pub fn get(&self, gfid: Gfid, fd: i64) -> Option<Arc<OpenFile>> {
+        locked(&self.0).get(&(gfid, fd)).cloned()
+    }
+
+    pub fn of(&self, gfid: Gfid) -> Vec<Arc<OpenFile>> {
+        locked(&self.0).range((gfid, i64::MIN)..=(gfid, i64::MAX)).map(|(_, file)| Arc::clone(file)).collect()
+    }
+
+    pub fn close_all(&self) {
+        let files = std::mem::take(&mut *locked(&self.0));
+        drop(files);
+    }
+}
+
+impl DisperseSet {
+    /// Addresses an inode for this layer's own requests, through a file that is open for writing if possible.
+    pub(super) fn target(&self, gfid: Gfid) -> Target {
+        Target::new(gfid, self.files.of(gfid).into_iter().max_by_key(|file| file.flags & O_ACCMODE != 0))
+    }
+
+    /// Like [`Self::target`], for writing: a read-only descriptor will not do.
+    pub(super) fn writable_target(&self, gfid: Gfid) -> Target {
+        Target::new(gfid, self.files.of(gfid).into_iter().find(|file| file.flags & O_ACCMODE != 0))
+    }
+
+    /// Addresses an inode through the descriptor in one of DHT's requests. Fails with EBADFD if a lock that was
+    /// held through it is lost.
+    pub(super) fn target_of(&self, gfid: Gfid, fd: i64) -> Result<Target, Errno> {
+        match self.files.get(gfid, fd) {
+            Some(file) if locked(&file.state).has_lost_locks => Err(Errno::BADFD),
+            file => Ok(Target::new(gfid, file)),
+        }
+    }
+
+    /// Wraps the descriptors that the bricks returned. They are closed unless the file is registered.
+    pub(super) fn new_file(
+        &self,
+        (gfid, flags): (Gfid, u32),
+        connected: &ConnectionSnapshot,
+        fds: impl IntoIterator<Item = (usize, i64)>,
+    ) -> OpenFile {
+        let file = OpenFile { gfid, flags, transport: Arc::clone(&self.transport), state: Mutex::default() };
+        self.add_descriptors(&file, connected, fds);
+        file
+    }
+
+    fn add_descriptors(
+        &self,
+        file: &OpenFile,
+        connected: &ConnectionSnapshot,
+        fds: impl IntoIterator<Item = (usize, i64)>,
+    ) {
+        for (brick, fd) in fds {
+            let (number, descriptor) = (self.numbers[brick], (connected.connections[brick], fd));
+            if file.fd(number) == ANONYMOUS_FD {
+                locked(&file.state).descriptors.insert(number, descriptor);
+            } else {
+                file.close(number, descriptor);
+            }
+        }
+    }
+
+    /// Returns the descriptor by which DHT refers to a file, unless the set's `connection` has ended.
+    pub(super) fn register(&self, file: OpenFile, connection: Option<u32>) -> Result<i64, Errno> {
+        if self.connection() != connection {
+            return Err(Errno::NOTCONN);
+        }
+        let fd: i64 = self.new_fd();
+        locked(&self.files.0).insert((file.gfid, fd), Arc::new(file));
+        Ok(fd)
+    }
+
+    /// Opens `file` on `bricks`, with these flags.
+    async fn open_on(&self, file: &OpenFile, bricks: BrickSet, caller: &Caller<'_>, flags: u32) -> Answers {
+        let connected: ConnectionSnapshot = self.snapshot();
+        let request = |_| Request::Open(Open { gfid: file.gfid, flags, ..Open::default() });
+        let answers: Answers = self.send(&connected, bricks, caller, request).await;
+        let replies: Vec<(usize, Reply<'_, OpenedFd>)> = answers.decoded();
+        self.add_descriptors(file, &connected, replies.iter().map(|(brick, reply)| (*brick, reply.body.fd)));
+        answers
+    }
+
+    pub(super) async fn open(
+        self: &Arc<Self>,
+        caller: &Caller<'_>,
+        open: &Open<'_>,
+    ) -> Result<RawReply, Errno> {
+        let (connection, flags): (Option<u32>, u32) = (self.connection(), brick_flags(open.flags));
+        let new_file = || self.new_file((open.gfid, open.flags), &self.snapshot(), []);
+        let mut file: OpenFile = new_file();
+        let mut opened: Result<BrickSet, Errno> =
+            self.open_on(&file, self.all(), caller, flags).await.require(self.data_bricks());
+        if opened == Err(Errno::ACCES) && open.flags & O_ACCMODE == O_WRONLY {
+            // The caller may write but not read. Only this layer reads through the descriptors.
+            let write_only: u32 = flags & !O_ACCMODE | O_WRONLY;
+            self.open_on(&new_file(), self.all(), caller, write_only).await.require(self.data_bricks())?;
+            file = new_file();
+            opened =
+                self.open_on(&file, self.all(), &Caller::default(), flags).await.require(self.data_bricks());
+        }
+        opened?;
+        let fd: i64 = self.register(file, connection)?;
+        self.truncate_if_asked(caller, open.gfid, fd, open.flags).await?;
+        Ok(success(OpenedFd { fd }))
+    }
+
+    /// Applies `O_TRUNC` to a file that was just opened. Closes it on failure.
+    pub(super) async fn truncate_if_asked(
+        self: &Arc<Self>,
+        caller: &Caller<'_>,
+        gfid: Gfid,
+        fd: i64,
+        flags: u32,
+    ) -> Result<(), Errno> {
+        if flags & O_TRUNC == 0 {
+            return Ok(());
+        }
+        let through: Option<i64> = Some(fd).filter(|_| flags & O_ACCMODE != 0);
+        let truncated: Result<RawReply, Errno> = self.truncate(caller, gfid, through, 0).await;
+        if truncated.is_err() {
+            self.release(gfid, fd).await?;
+        }
+        truncated.map(drop)
+    }
+
+    pub(super) async fn release(self: &Arc<Self>, gfid: Gfid, fd: i64) -> Result<RawReply, Errno> {
+        self.end_transaction(gfid).await;
+        let file: Option<Arc<OpenFile>> = locked(&self.files.0).remove(&(gfid, fd));
+        file.map(|_| success(())).ok_or(Errno::BADF)
+    }
+
+    /// Opens a file on the connected bricks that do not have it open, and gives them its POSIX locks.
+    pub(super) async fn reopen_file(&self, file: &OpenFile) {
+        let is_open = |brick: &usize| file.fd(self.numbers[*brick]) != ANONYMOUS_FD;
+        let (holders, up): (BrickSet, BrickSet) =
+            (self.all().iter().filter(is_open).collect(), self.snapshot().still_connected());
+        let flags: u32 = brick_flags(file.flags) & !O_CREAT_AND_EXCL;
+        let opened: BrickSet =
+            self.open_on(file, up.difference(holders), &Caller::default(), flags).await.succeeded();
+        self.retake_locks(file, holders, opened).await;
+    }
+
+    /// Reopens all files on the bricks that have reconnected.
+    pub async fn reopen(&self) {
+        let files: Vec<Arc<OpenFile>> = locked(&self.files.0).values().cloned().collect();
+        for file in files {
+            self.reopen_file(&file).await;
+        }
+    }
+
+    /// Takes over the descriptor `fd` from the same set in the previous graph. Returns false if it is closed.
+    pub async fn adopt(&self, before: &Self, gfid: Gfid, fd: i64) -> bool {
+        let Some(file) = locked(&before.files.0).remove(&(gfid, fd)) else { return false };
+        locked(&self.files.0).insert((gfid, fd), Arc::clone(&file));
+        self.reopen_file(&file).await;
+        true
+    }
+}

@@ -1,0 +1,92 @@
+//! The options of a `cluster/disperse` translator.
+
+use std::time::Duration;
+
+use gluster_erasure::{Code, Instructions};
+use gluster_format::volfile;
+
+use crate::Unsupported;
+
+/// The geometry and settings of one disperse set.
+#[derive(Clone, Debug)]
+pub struct DisperseOptions {
+    code: Code,
+    quorum: usize,
+    file_lock_timeout: Duration,
+    other_lock_timeout: Duration,
+    reads_round_robin: bool,
+    heal_window: u64,
+    concurrent_heals: usize,
+    heal_timeout: Duration,
+    has_strict_locks: bool,
+}
+
+impl DisperseOptions {
+    /// # Errors
+    /// If the redundancy does not fit the number of bricks, or an option is not a number in its range.
+    pub fn read(translator: &volfile::Volume, has_strict_locks: bool) -> Result<Self, Unsupported> {
+        let number = |key: &'static str, default: u64, least: u64, most: u64| -> Result<u64, Unsupported> {
+            let value: Option<u64> = translator.get(key).map_or(Some(default), |text| text.parse().ok());
+            value.filter(|value| (least..=most).contains(value)).ok_or(Unsupported::Option(key))
+        };
+        let lock_timeout = |switch: &str, timeout: &'static str| -> Result<Duration, Unsupported> {
+            let is_eager: bool = translator.flag(switch).unwrap_or(true);
+            Ok(Duration::from_secs(if is_eager { number(timeout, 1, 1, 60)? } else { 0 }))
+        };
+        let instructions: Instructions = match translator.get("cpu-extensions") {
+            Some("none" | "x64") => Instructions::SCALAR,
+            Some("sse") => Instructions::BASELINE,
+            _ => Instructions::widest(),
+        };
+        let bricks: usize = translator.subvolumes.len();
+        let code: Code = Code::new(bricks, number("redundancy", 0, 1, 15)? as usize, instructions)
+            .ok_or(Unsupported::Option("redundancy"))?;
+        Ok(Self {
+            quorum: code.data_bricks().max(number("quorum-count", 0, 0, bricks as u64)? as usize),
+            code,
+            file_lock_timeout: lock_timeout("eager-lock", "eager-lock-timeout")?,
+            other_lock_timeout: lock_timeout("other-eager-lock", "other-eager-lock-timeout")?,
+            reads_round_robin: translator.get("read-policy") == Some("round-robin"),
+            heal_window: number("self-heal-window-size", 32, 1, 1024)?,
+            concurrent_heals: number("shd-max-threads", 1, 1, 64)? as usize,
+            heal_timeout: Duration::from_secs(number("heal-timeout", 600, 1, u32::MAX.into())?),
+            has_strict_locks,
+        })
+    }
+
+    pub(super) const fn code(&self) -> &Code {
+        &self.code
+    }
+
+    /// The number of good bricks without which nothing is changed.
+    pub(super) const fn quorum(&self) -> usize {
+        self.quorum
+    }
+
+    /// How long an idle inode stays locked. Zero without eager locking.
+    pub(super) const fn lock_timeout(&self, is_file: bool) -> Duration {
+        if is_file { self.file_lock_timeout } else { self.other_lock_timeout }
+    }
+
+    pub(super) const fn reads_round_robin(&self) -> bool {
+        self.reads_round_robin
+    }
+
+    /// How much of a file is healed at a time, in units of [`crate::Transport::heal_unit_bytes`].
+    pub(super) const fn heal_window(&self) -> u64 {
+        self.heal_window
+    }
+
+    pub(super) const fn concurrent_heals(&self) -> usize {
+        self.concurrent_heals
+    }
+
+    /// Whether a POSIX lock is lost once too few bricks have held it throughout (`strict-locks`).
+    pub(super) const fn has_strict_locks(&self) -> bool {
+        self.has_strict_locks
+    }
+
+    pub(super) const fn heal_timeout(&self) -> Duration {
+        self.heal_timeout
+    }
+}

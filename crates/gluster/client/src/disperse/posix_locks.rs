@@ -1,0 +1,130 @@
+//! Applications' locks on a disperse set. Each is held on every brick that has the file open.
+
+use std::sync::Arc;
+
+use gluster_format::fop::{FGetXattr, Flush, Lk, LockCommand, LockKind, LockRange, Reply, Request};
+use gluster_format::rpc::Caller;
+
+use super::DisperseSet;
+use super::answers::Answers;
+use super::open_files::OpenFile;
+use super::target::Target;
+use crate::Errno;
+use crate::brick_set::BrickSet;
+use crate::lock_ranges::{rollback, subtract};
+use crate::transport::RawReply;
+
+impl DisperseSet {
+    async fn send_lock(
+        &self,
+        file: &OpenFile,
+        bricks: BrickSet,
+        caller: &Caller<'_>,
+        command: u32,
+        range: &LockRange<'_>,
+    ) -> Answers {
+        let request = |brick: usize| {
+            let (gfid, fd, range) = (file.gfid(), file.fd(self.numbers[brick]), range.clone());
+            Request::Lk(Lk { gfid, fd, command, kind: range.kind, range, ..Lk::default() })
+        };
+        self.send(&self.snapshot(), bricks, caller, request).await
+    }
+
+    /// Asks one brick after the other. All clients use the same order, so they cannot deadlock. Unlocks go in
+    /// reverse, so a client that gets the first brick finds the others free.
+    pub(super) async fn posix_lock(&self, caller: &Caller<'_>, lock: &Lk<'_>) -> Result<RawReply, Errno> {
+        let file: Arc<OpenFile> = self.files.get(lock.gfid, lock.fd).ok_or(Errno::BADFD)?;
+        let range = LockRange { owner: lock.range.owner.to_vec().into(), ..lock.range };
+        let is_unlock: bool = range.kind == LockKind::Unlock as u32;
+        let is_test: bool = lock.command == LockCommand::Get as u32;
+        let mut order: Vec<usize> = self.all().iter().collect();
+        if is_unlock {
+            order.reverse();
+            self.record_lock(&file, &range);
+        }
+        let (mut answers, mut refusal): (Answers, Option<Errno>) = Default::default();
+        for brick in order {
+            answers.extend(self.send_lock(&file, BrickSet::one(brick), caller, lock.command, &range).await);
+            refusal =
+                [Errno::AGAIN, Errno::INTR].into_iter().find(|it| answers.failed_with(*it).contains(brick));
+            if refusal.is_some() {
+                break;
+            }
+        }
+        let granted: Result<BrickSet, Errno> =
+            refusal.map_or_else(|| answers.require(self.data_bricks()), Err);
+        match granted {
+            _ if is_unlock || is_test => {}
+            Ok(_) => self.record_lock(&file, &range),
+            Err(_) => {
+                let held: Vec<LockRange<'static>> =
+                    self.files.of(lock.gfid).iter().flat_map(|file| file.locks()).collect();
+                for step in rollback(&held, &range) {
+                    self.send_lock(&file, answers.succeeded(), caller, LockCommand::Set as u32, &step).await;
+                }
+            }
+        }
+        // A test reports the conflict that any brick knows of.
+        let replies: Vec<(usize, Reply<'_, LockRange<'_>>)> = answers.decoded();
+        let conflict: Option<BrickSet> = replies
+            .iter()
+            .find(|(_, reply)| is_test && reply.body.kind != LockKind::Unlock as u32)
+            .map(|(brick, _)| BrickSet::one(*brick));
+        let granted: BrickSet = granted?;
+        answers.take(conflict.unwrap_or(granted))
+    }
+
+    /// Replaces what the range's owner held on its bytes, through any open file of the inode.
+    fn record_lock(&self, through: &Arc<OpenFile>, range: &LockRange<'static>) {
+        for file in self.files.of(through.gfid()) {
+            let is_held: bool = Arc::ptr_eq(&file, through) && range.kind != LockKind::Unlock as u32;
+            file.change_locks(|locks| {
+                *locks = subtract(locks, range);
+                locks.extend(is_held.then(|| range.clone()));
+            });
+        }
+    }
+
+    /// Gives a file's locks to the bricks that have `reopened` it. If the `holders` that never lost them are too
+    /// few, another client may have a lock by now, or may have had it.
+    pub(super) async fn retake_locks(&self, file: &OpenFile, holders: BrickSet, reopened: BrickSet) {
+        for range in file.locks().iter().filter(|_| !reopened.is_empty()) {
+            let caller = Caller { lock_owner: range.owner.clone(), ..Caller::default() };
+            let answers: Answers =
+                self.send_lock(file, reopened, &caller, LockCommand::Set as u32, range).await;
+            let is_doubtful: bool =
+                self.options.has_strict_locks() || !answers.failed_with(Errno::AGAIN).is_empty();
+            if is_doubtful && holders.len() < self.data_bricks() {
+                file.lose_locks();
+            }
+        }
+    }
+
+    /// Releases the caller's locks on a file, as close(2) does.
+    pub(super) async fn flush(&self, caller: &Caller<'_>, flush: &Flush<'_>) -> Result<RawReply, Errno> {
+        for file in self.files.of(flush.gfid) {
+            file.change_locks(|locks| locks.retain(|lock| lock.owner != caller.lock_owner));
+        }
+        let target = Target::new(flush.gfid, self.files.get(flush.gfid, flush.fd));
+        let request =
+            |brick: usize| Request::Flush(Flush { fd: target.fd(self.numbers[brick]), ..flush.clone() });
+        let answers: Answers = self.send(&self.snapshot(), self.all(), caller, request).await;
+        let succeeded: BrickSet = answers.require(self.data_bricks())?;
+        answers.take(succeeded)
+    }
+
+    /// Passes the cancellation of a blocked lock request to all bricks, one of which has the request.
+    pub(super) async fn interrupt_lock(
+        &self,
+        caller: &Caller<'_>,
+        get: &FGetXattr<'_>,
+    ) -> Result<RawReply, Errno> {
+        let target = Target::new(get.gfid, self.files.get(get.gfid, get.fd));
+        let request = |brick: usize| {
+            Request::FGetXattr(FGetXattr { fd: target.fd(self.numbers[brick]), ..get.clone() })
+        };
+        let answers: Answers = self.send(&self.snapshot(), self.all(), caller, request).await;
+        let succeeded: BrickSet = answers.require(1)?;
+        answers.take(succeeded)
+    }
+}

@@ -1,0 +1,235 @@
+//! Reads a file: fetches fragments, decodes them, and checks them against a spare one.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use gluster_erasure::CHUNK_BYTES;
+use gluster_format::Gfid;
+use gluster_format::dict::Dict;
+use gluster_format::fop::{Read, ReadReply, Reply, Request, Seek, SeekOffset};
+use gluster_format::iatt::Iatt;
+use gluster_format::rpc::Caller;
+use gluster_format::xdr::Xdr;
+
+use super::DisperseSet;
+use super::answers::{Answers, encode, success};
+use super::claims::CONTENTS;
+use super::eager_lock::{Access, Joined};
+use super::stripes::{self, Findings};
+use super::target::Target;
+use super::transaction::Transaction;
+use crate::Errno;
+use crate::brick_set::BrickSet;
+use crate::transport::RawReply;
+
+/// The largest READ, as on a brick.
+const READ_BYTES_MAX: u32 = 4 << 20;
+
+/// Some bricks' replies to a READ of the same stripes.
+pub struct Fetched {
+    answers: Answers,
+    length: usize,
+}
+
+impl Fetched {
+    /// The fragments that have arrived whole.
+    pub fn fragments(&self) -> Vec<(usize, &[u8])> {
+        let whole = self.answers.iter().filter_map(|(brick, answer)| {
+            let (reply, bytes): (ReadReply<'_>, &[u8]) = answer.ok()?.decode().ok()?;
+            Some((brick, bytes.get(..self.length).filter(|_| reply.size as usize == self.length)?))
+        });
+        whole.collect()
+    }
+
+    /// The bricks of [`Self::fragments`], if they are at least `needed`.
+    pub fn require(&self, needed: usize) -> Result<BrickSet, Errno> {
+        let bricks: BrickSet = self.fragments().iter().map(|(brick, _)| *brick).collect();
+        Some(bricks).filter(|_| bricks.len() >= needed).ok_or_else(|| self.answers.error(needed))
+    }
+}
+
+impl DisperseSet {
+    /// Converts a brick's attributes of a regular file to those of the file with this `size`.
+    pub(super) fn file_attributes(&self, of_fragment: Iatt, size: u64) -> Iatt {
+        Iatt { size, blocks: of_fragment.blocks.saturating_mul(self.data_bricks() as u64), ..of_fragment }
+    }
+
+    /// The bricks of `among` in the order in which `read-policy` prefers them.
+    pub(super) fn read_order(&self, gfid: &Gfid, among: BrickSet) -> Vec<usize> {
+        let turn: u64 =
+            if self.options.reads_round_robin() { self.transport.new_lock_owner() } else { gfid[15].into() };
+        let mut order: Vec<usize> = among.iter().collect();
+        order.rotate_left((turn % among.len().max(1) as u64) as usize);
+        order
+    }
+
+    pub(super) async fn fetch(
+        &self,
+        transaction: &Transaction,
+        (target, caller): (&Target, &Caller<'_>),
+        bricks: BrickSet,
+        stripes: &Range<u64>,
+    ) -> Fetched {
+        let offset: u64 = stripes.start * CHUNK_BYTES as u64;
+        let length: usize = (stripes.end - stripes.start) as usize * CHUNK_BYTES;
+        let request = |brick: usize| {
+            let (gfid, fd) = (target.gfid(), target.fd(self.numbers[brick]));
+            Request::Read(Read { gfid, fd, offset, size: length as u32, ..Read::default() })
+        };
+        Fetched { answers: self.send(transaction.connected(), bricks, caller, request).await, length }
+    }
+
+    /// Appends whole stripes of a file to `data`. Returns a brick's attributes, and what the spare fragments
+    /// showed. Torn stripes that were not known before are among the findings, and not an error.
+    async fn decode_stripes(
+        &self,
+        transaction: &Transaction,
+        through: (&Target, &Caller<'_>),
+        stripes: &Range<u64>,
+        data: &mut Vec<u8>,
+    ) -> Result<(Iatt, Findings), Errno> {
+        let good: BrickSet = transaction.require(self.data_bricks())?;
+        if !transaction.contents().is_readable(stripes) {
+            return Err(Errno::IO);
+        }
+        let order: Vec<usize> = self.read_order(&transaction.gfid(), good);
+        let first: BrickSet = order.into_iter().take(self.data_bricks() + 1).collect();
+        let (start, mut untried): (usize, BrickSet) = (data.len(), good.difference(first));
+        let mut fetched: Fetched = self.fetch(transaction, through, first, stripes).await;
+        loop {
+            if untried.is_empty() || fetched.require(self.data_bricks() + 1).is_ok() {
+                fetched.require(self.data_bricks())?;
+                data.truncate(start);
+                let findings: Findings =
+                    stripes::decode(self.code(), &fetched.fragments(), transaction.found().is_clean(), data);
+                if untried.is_empty() || findings == Findings::default() {
+                    let mut replies: Vec<(usize, ReadReply<'_>)> = fetched.answers.decoded();
+                    return Ok((replies.swap_remove(0).1.attributes, findings));
+                }
+            }
+            let more: Fetched = self.fetch(transaction, through, std::mem::take(&mut untried), stripes).await;
+            fetched.answers.extend(more.answers);
+        }
+    }
+
+    /// Reads one stripe that is about to be changed in part.
+    pub(super) async fn read_stripe(
+        &self,
+        transaction: &Transaction,
+        target: &Target,
+        stripe: u64,
+    ) -> Result<Vec<u8>, Errno> {
+        if let Some((_, data)) = transaction.contents().tail.take_if(|(cached, _)| *cached == stripe) {
+            return Ok(data);
+        }
+        let (stripes, mut data): (Range<u64>, Vec<u8>) = (stripe..stripe + 1, Vec::new());
+        let (_, findings) =
+            self.decode_stripes(transaction, (target, &Caller::default()), &stripes, &mut data).await?;
+        if findings != Findings::default() {
+            Box::pin(self.repair(transaction, &stripes, BrickSet::NONE)).await?;
+        }
+        if findings.torn.is_empty() { Ok(data) } else { Err(Errno::IO) }
+    }
+
+    pub(super) async fn read(
+        self: &Arc<Self>,
+        caller: &Caller<'_>,
+        read: &Read<'_>,
+    ) -> Result<RawReply, Errno> {
+        let target: Target = self.target_of(read.gfid, read.fd)?;
+        let wanted_end: u64 = read.offset.saturating_add(read.size.clamp(1, READ_BYTES_MAX).into());
+        let transaction: Joined =
+            self.join(read.gfid, self.stripes_of(read.offset..wanted_end), Access::Read).await?;
+        let (good, size): (BrickSet, u64) = (self.require_readable(&transaction).await?, transaction.size());
+        let mut header = ReadReply { xdata: Dict::ABSENT, ..ReadReply::default() };
+        if read.offset >= size || read.size == 0 {
+            let (_, fragment) = transaction.found().fragments(good).next().ok_or(Errno::IO)?;
+            header.attributes = self.file_attributes(fragment.attributes.clone(), size);
+            return Ok(encode(&header));
+        }
+        // The stripes are decoded into the reply, and its header then overwrites what precedes the offset.
+        let end: u64 = wanted_end.min(size);
+        let (stripes, mut record): (Range<u64>, Vec<u8>) =
+            (self.stripes_of(read.offset..end), encode(&header).record);
+        let (attributes, findings) =
+            self.decode_stripes(&transaction, (&target, caller), &stripes, &mut record).await?;
+        drop(transaction);
+        if findings != Findings::default() {
+            // If the repair fails, the next read finds the same.
+            let _ = Box::pin(self.repair_after_read(read.gfid, stripes)).await;
+        }
+        if !findings.torn.is_empty() {
+            return Err(Errno::IO);
+        }
+        header.size = (end - read.offset) as u32;
+        (header.result, header.attributes) = (header.size as i32, self.file_attributes(attributes, size));
+        let (results, mut bytes): (usize, Vec<u8>) =
+            ((read.offset % self.stripe_bytes()) as usize, Vec::new());
+        header.write(&mut bytes);
+        record[results..][..bytes.len()].copy_from_slice(&bytes);
+        record.truncate(results + bytes.len() + header.size as usize);
+        Ok(RawReply { record, results })
+    }
+
+    async fn repair_after_read(self: &Arc<Self>, gfid: Gfid, stripes: Range<u64>) -> Result<(), Errno> {
+        let transaction: Joined = self.join(gfid, stripes.clone(), Access::Write).await?;
+        self.repair(&transaction, &stripes, BrickSet::NONE).await.map(drop)
+    }
+
+    /// The good bricks of a file. Logs it if all bricks are reachable and too few are good.
+    pub(super) async fn require_readable(&self, transaction: &Transaction) -> Result<BrickSet, Errno> {
+        let good: Result<BrickSet, Errno> = transaction.require(self.data_bricks());
+        if good == Err(Errno::IO) {
+            self.report(transaction.gfid(), transaction.found().present(), &transaction.found().describe())
+                .await;
+        }
+        good
+    }
+
+    /// The first stripe at or after `stripe` that is data, or a hole if `finds_hole`. A stripe is a hole only if
+    /// it is one on all good bricks.
+    pub(super) async fn seek_stripe(
+        &self,
+        transaction: &Transaction,
+        stripe: u64,
+        finds_hole: bool,
+    ) -> Result<u64, Errno> {
+        let (gfid, offset): (Gfid, u64) = (transaction.gfid(), stripe * CHUNK_BYTES as u64);
+        let request = |target: &Target, number: usize| {
+            Request::Seek(Seek {
+                gfid,
+                fd: target.fd(number),
+                offset,
+                what: finds_hole.into(),
+                ..Seek::default()
+            })
+        };
+        let answers: Answers =
+            self.send_own(transaction, transaction.require(self.data_bricks())?, request).await;
+        if answers.succeeded().union(answers.failed_with(Errno::NXIO)).len() < self.data_bricks() {
+            return Err(answers.error(self.data_bricks()));
+        }
+        let offsets =
+            answers.decoded::<Reply<'_, SeekOffset>>().into_iter().map(|(_, reply)| reply.body.offset);
+        let found: Option<u64> = match finds_hole {
+            true => offsets.max().map(|offset| offset.div_ceil(CHUNK_BYTES as u64)),
+            false => offsets.min().map(|offset| offset / CHUNK_BYTES as u64),
+        };
+        Ok(found.map_or(u64::MAX, |found| found.max(stripe)))
+    }
+
+    pub(super) async fn seek(self: &Arc<Self>, seek: &Seek<'_>) -> Result<RawReply, Errno> {
+        let transaction: Joined = self.join(seek.gfid, CONTENTS, Access::Read).await?;
+        self.require_readable(&transaction).await?;
+        let (size, finds_hole): (u64, bool) = (transaction.size(), seek.what == 1);
+        if seek.offset >= size {
+            return Err(Errno::NXIO);
+        }
+        let stripe: u64 =
+            self.seek_stripe(&transaction, seek.offset / self.stripe_bytes(), finds_hole).await?;
+        match stripe.saturating_mul(self.stripe_bytes()).clamp(seek.offset, size) {
+            offset if offset == size && !finds_hole => Err(Errno::NXIO),
+            offset => Ok(success(SeekOffset { offset })),
+        }
+    }
+}

@@ -1,0 +1,127 @@
+//! Finishes or undoes what an interrupted transaction has left on some bricks only.
+
+use std::ops::Range;
+
+use gluster_format::dict::Dict;
+
+use super::DisperseSet;
+use super::answers::Answers;
+use super::fragment::{DATA, METADATA, SIZE, VERSION, counters};
+use super::health::Health;
+use super::journal::{Extent, Journal};
+use super::read::Fetched;
+use super::repair::Verdict;
+use super::stripes;
+use super::target::Target;
+use super::transaction::{Change, Transaction};
+use crate::Errno;
+use crate::brick_set::BrickSet;
+
+impl DisperseSet {
+    /// Does one step of recovery. Returns true if the transaction can be used as it is, and false if it has
+    /// changed the bricks and must be replaced.
+    pub(super) async fn recover(&self, transaction: &Transaction) -> Result<bool, Errno> {
+        if !transaction.found().behind().is_empty() {
+            return self.catch_up(transaction).await.map(|()| false);
+        }
+        // Operations then fail with the right error, and a healer can still mend the metadata.
+        let Ok(good) = transaction.require(self.data_bricks()) else { return Ok(true) };
+        let journal: Journal = transaction.contents().journal.clone();
+        let mut verdicts: Vec<(Verdict, Fetched, bool)> = Vec::new();
+        for extent in journal.extents() {
+            let stripes: Range<u64> =
+                extent.stripes.start..extent.stripes.end.min(self.stripes_of(0..transaction.size()).end);
+            if !stripes.is_empty() {
+                let fetched: Fetched = self.fetch_own(transaction, good, &stripes).await;
+                fetched.require(self.data_bricks())?;
+                let (verdict, is_new): (Verdict, bool) =
+                    self.judge(transaction.found(), extent, &fetched.fragments());
+                verdicts.push((verdict, fetched, is_new));
+            }
+        }
+        let is_waiting: bool = !journal.members().intersection(transaction.found().unreachable()).is_empty();
+        if is_waiting && verdicts.iter().any(|(verdict, ..)| !verdict.torn.is_empty()) {
+            transaction.contents().undecided =
+                journal.extents().iter().map(|it| it.stripes.clone()).collect();
+            return Ok(true);
+        }
+        // A healer cannot know what the write has done to its sinks.
+        transaction.drop_bricks(transaction.found().healing());
+        self.prepare(transaction, Change::Data).await?;
+        for (verdict, fetched, is_new) in &verdicts {
+            let (mended, _) =
+                self.mend(transaction, verdict, &fetched.fragments(), fetched.require(0)?).await;
+            self.confirm(transaction, Change::Data, mended).await?;
+            if *is_new {
+                let count: u64 = verdict.data.len() as u64 / self.stripe_bytes();
+                transaction.contents().journal.remove_torn(&(verdict.first..verdict.first + count));
+            }
+            self.record_torn(transaction, verdict).await;
+        }
+        let mut contents = transaction.contents();
+        journal.extents().iter().for_each(|extent| contents.journal.finish(extent.serial));
+        contents.needs_flush = true;
+        Ok(false)
+    }
+
+    /// Gives the bricks that are behind the version and size of the others.
+    async fn catch_up(&self, transaction: &Transaction) -> Result<(), Errno> {
+        let found: &Health = transaction.found();
+        for (brick, fragment) in found.fragments(found.behind()) {
+            let difference =
+                |counter: usize, wanted: u64, own: u64| match found.sources(counter).contains(brick) {
+                    true => wanted.wrapping_sub(own),
+                    false => 0,
+                };
+            let steps: [u64; 2] =
+                [DATA, METADATA].map(|at| difference(at, found.version()[at], fragment.version[at]));
+            let values: Dict<'_> = Dict::from_iter([
+                (SIZE.as_bytes(), counters(&[difference(DATA, found.size(), fragment.size)])),
+                (VERSION.as_bytes(), counters(&steps)),
+            ]);
+            let request = |target: &Target, number: usize| target.add(number, values.clone(), Dict::ABSENT);
+            let answers: Answers = self.send_own(transaction, BrickSet::one(brick), request).await;
+            answers.require(1)?;
+        }
+        Ok(())
+    }
+
+    /// Decides what the stripes of an interrupted write are to hold, and whether that is the new data.
+    fn judge(&self, found: &Health, extent: &Extent, fragments: &[(usize, &[u8])]) -> (Verdict, bool) {
+        let sums: Vec<(usize, u32)> =
+            fragments.iter().map(|(brick, it)| (*brick, crc32c::crc32c(it))).collect();
+        let matching = |wanted: &[u32]| -> BrickSet {
+            sums.iter().filter(|(brick, sum)| wanted[*brick] == *sum).map(|(brick, _)| *brick).collect()
+        };
+        let all: BrickSet = fragments.iter().map(|(brick, _)| *brick).collect();
+        let new: BrickSet = matching(&extent.new);
+        let unreached: BrickSet =
+            found.select(|it| it.journal.as_ref().is_none_or(|it| it.serial() < extent.serial));
+        let old: BrickSet =
+            extent.old.as_deref().map_or(unreached.intersection(all).difference(new), matching);
+        // Fragments of unknown age count only if a spare one confirms them.
+        let choices: [(BrickSet, usize); 4] = [(new, 0), (old, 0), (all.difference(new), 1), (all, 1)];
+        let witnesses =
+            choices.into_iter().find(|(bricks, spare)| bricks.len() >= self.data_bricks() + spare);
+        let mut verdict = Verdict { first: extent.stripes.start, data: Vec::new(), torn: Vec::new() };
+        let length: usize = fragments[0].1.len();
+        let is_discard: bool = fragments
+            .iter()
+            .any(|(brick, it)| new.contains(*brick) && it.iter().all(|byte| *byte == 0))
+            && all.iter().all(|brick| extent.new[brick] == extent.new[all.iter().next().unwrap_or_default()]);
+        match witnesses {
+            Some((bricks, _)) if !is_discard => {
+                let chosen: Vec<(usize, &[u8])> =
+                    fragments.iter().copied().filter(|(it, _)| bricks.contains(*it)).collect();
+                verdict.torn = stripes::decode(self.code(), &chosen, false, &mut verdict.data).torn;
+            }
+            _ => {
+                verdict.data.resize(length * self.data_bricks(), 0);
+                verdict
+                    .torn
+                    .extend((!is_discard).then(|| 0..verdict.data.len() as u64 / self.stripe_bytes()));
+            }
+        }
+        (verdict, is_discard || new.len() >= self.data_bricks())
+    }
+}

@@ -1,0 +1,219 @@
+//! Rewrites the fragments of stripes that the other bricks prove wrong, and records the stripes that are torn.
+
+use std::ops::Range;
+
+use futures_util::future::join_all;
+use gluster_erasure::CHUNK_BYTES;
+use gluster_format::fop::{Reply, Request, Write};
+use gluster_format::rpc::Caller;
+
+use super::DisperseSet;
+use super::answers::Answers;
+use super::read::Fetched;
+use super::stripes::{self, Findings, Fragments};
+use super::target::Target;
+use super::transaction::{Change, Transaction};
+use crate::Errno;
+use crate::brick_set::BrickSet;
+use crate::healer_client::HEALER_PID;
+
+/// Chunks that need no write are rewritten anyway if fewer than this many lie between two that do. A hole that
+/// small would save no block.
+const GAP_CHUNKS: usize = 8;
+
+/// The data that some consecutive stripes should have.
+pub struct Verdict {
+    pub first: u64,
+    pub data: Vec<u8>,
+    /// The stripes whose data is unknown, counted from `first`.
+    pub torn: Vec<Range<u64>>,
+}
+
+/// The outcome of [`DisperseSet::repair`].
+pub struct Repaired {
+    /// The sinks that have received all their data.
+    pub sinks: BrickSet,
+    pub copied_bytes: u64,
+}
+
+impl Verdict {
+    pub fn torn_stripes(&self) -> impl Iterator<Item = Range<u64>> {
+        self.torn.iter().map(|torn| self.first + torn.start..self.first + torn.end)
+    }
+
+    /// The ranges of chunks to write so that a fragment changes from `present` to `wanted`. A missing fragment
+    /// is a hole.
+    fn differences(&self, wanted: &[u8], present: Option<&[u8]>) -> Vec<Range<usize>> {
+        let is_torn = |chunk: usize| self.torn.iter().any(|torn| torn.contains(&(chunk as u64)));
+        let mut runs: Vec<Range<usize>> = Vec::new();
+        for (chunk, bytes) in wanted.chunks(CHUNK_BYTES).enumerate().filter(|(chunk, _)| !is_torn(*chunk)) {
+            if bytes == present.map_or(&[0; CHUNK_BYTES][..], |it| &it[chunk * CHUNK_BYTES..][..CHUNK_BYTES])
+            {
+                continue;
+            }
+            match runs.last_mut().filter(|run| chunk - run.end < GAP_CHUNKS && !(run.end..chunk).any(is_torn))
+            {
+                Some(run) => run.end = chunk + 1,
+                None => runs.push(chunk..chunk + 1),
+            }
+        }
+        runs
+    }
+}
+
+impl DisperseSet {
+    /// Writes part of a fragment, from chunk `first` on. Returns whether the brick has taken all of it.
+    async fn write_chunks(&self, transaction: &Transaction, brick: usize, first: u64, bytes: &[u8]) -> bool {
+        let target: Target = self.writable_target(transaction.gfid());
+        let (gfid, fd, size) = (target.gfid(), target.fd(self.numbers[brick]), bytes.len() as u32);
+        let request = |_| {
+            Request::Write(Write { gfid, fd, offset: first * CHUNK_BYTES as u64, size, ..Write::default() })
+        };
+        let caller = Caller { pid: HEALER_PID, ..Caller::default() };
+        let answers: Answers = self
+            .send_with(transaction.connected(), BrickSet::one(brick), &caller, &[bytes.to_vec()], request)
+            .await;
+        answers.decoded::<Reply<'_, ()>>().iter().any(|(_, reply)| reply.result as u32 == size)
+    }
+
+    /// Writes the fragments of `data`, from stripe `first` on, to `bricks`. Returns those that succeeded.
+    pub(super) async fn rewrite(
+        &self,
+        transaction: &Transaction,
+        first: u64,
+        data: &[u8],
+        bricks: BrickSet,
+    ) -> BrickSet {
+        let fragments: Vec<Vec<u8>> = self.code().encode(data, &bricks.iter().collect::<Vec<usize>>());
+        let writes =
+            bricks.iter().zip(&fragments).map(|(brick, it)| self.write_chunks(transaction, brick, first, it));
+        bricks
+            .iter()
+            .zip(join_all(writes).await)
+            .filter(|(_, is_done)| *is_done)
+            .map(|(brick, _)| brick)
+            .collect()
+    }
+
+    /// Gives `changed` the stripes that `unchanged` have. Returns whether that has succeeded on all.
+    pub(super) async fn restore_from(
+        &self,
+        transaction: &Transaction,
+        unchanged: BrickSet,
+        stripes: &Range<u64>,
+        changed: BrickSet,
+    ) -> bool {
+        let fetched: Fetched = self.fetch_own(transaction, unchanged, stripes).await;
+        let mut data: Vec<u8> = Vec::new();
+        fetched.require(self.data_bricks()).is_ok()
+            && stripes::decode(self.code(), &fetched.fragments(), false, &mut data).torn.is_empty()
+            && self.rewrite(transaction, stripes.start, &data, changed).await == changed
+    }
+
+    pub(super) async fn fetch_own(
+        &self,
+        transaction: &Transaction,
+        bricks: BrickSet,
+        stripes: &Range<u64>,
+    ) -> Fetched {
+        let caller = Caller { pid: HEALER_PID, ..Caller::default() };
+        self.fetch(transaction, (&self.target(transaction.gfid()), &caller), bricks, stripes).await
+    }
+
+    /// Makes the fragments on `bricks` fit a verdict, given what they have at `present`. Returns the bricks that
+    /// fit now, and the number of bytes written.
+    pub(super) async fn mend(
+        &self,
+        transaction: &Transaction,
+        verdict: &Verdict,
+        present: &Fragments<'_>,
+        bricks: BrickSet,
+    ) -> (BrickSet, u64) {
+        let wanted: Vec<Vec<u8>> = self.code().encode(&verdict.data, &bricks.iter().collect::<Vec<usize>>());
+        let mut writes: Vec<(usize, u64, &[u8])> = Vec::new();
+        for (brick, wanted) in bricks.iter().zip(&wanted) {
+            let own: Option<&[u8]> =
+                present.iter().find(|(other, _)| *other == brick).map(|(_, bytes)| *bytes);
+            for run in verdict.differences(wanted, own) {
+                writes.push((
+                    brick,
+                    verdict.first + run.start as u64,
+                    &wanted[run.start * CHUNK_BYTES..run.end * CHUNK_BYTES],
+                ));
+            }
+        }
+        let mut pending = Vec::new();
+        for &(brick, first, bytes) in &writes {
+            pending.push(self.write_chunks(transaction, brick, first, bytes));
+        }
+        let outcomes: Vec<bool> = join_all(pending).await;
+        let failed: BrickSet =
+            writes.iter().zip(outcomes).filter(|(_, is_done)| !is_done).map(|(it, _)| it.0).collect();
+        (bricks.difference(failed), writes.iter().map(|(_, _, bytes)| bytes.len() as u64).sum())
+    }
+
+    /// Adds the torn stripes of a verdict to the transaction's journal, and logs the new ones.
+    pub(super) async fn record_torn(&self, transaction: &Transaction, verdict: &Verdict) {
+        let torn: Vec<Range<u64>> = verdict.torn_stripes().collect();
+        let is_new: bool = torn.iter().any(|torn| !transaction.contents().journal.is_torn(torn));
+        torn.iter().for_each(|torn| transaction.contents().journal.add_torn(torn.clone()));
+        if let (true, Some(first), Some(last)) = (is_new, torn.first(), torn.last()) {
+            let (start, end): (u64, u64) =
+                (first.start * self.stripe_bytes(), last.end * self.stripe_bytes());
+            let what: String = format!("the fragments of bytes {start} to {} contradict each other", end - 1);
+            self.report(transaction.gfid(), transaction.good(), &what).await;
+        }
+    }
+
+    /// Checks stripes on all good bricks, repairs those that are outvoted, and copies the stripes to `sinks`,
+    /// where they are holes. The caller has claimed the stripes for writing.
+    pub(super) async fn repair(
+        &self,
+        transaction: &Transaction,
+        stripes: &Range<u64>,
+        sinks: BrickSet,
+    ) -> Result<Repaired, Errno> {
+        let good: BrickSet = transaction.require(self.data_bricks())?;
+        let stripes: Range<u64> = stripes.start..stripes.end.min(self.stripes_of(0..transaction.size()).end);
+        if stripes.is_empty() {
+            return Ok(Repaired { sinks, copied_bytes: 0 });
+        }
+        let fetched: Fetched = self.fetch_own(transaction, good, &stripes).await;
+        let read: BrickSet = fetched.require(self.data_bricks())?;
+        let (fragments, mut data): (Vec<(usize, &[u8])>, Vec<u8>) = (fetched.fragments(), Vec::new());
+        let Findings { wrong, mut torn } =
+            stripes::decode(self.code(), &fragments, transaction.found().is_clean(), &mut data);
+        let clip = |it: &Range<u64>| {
+            it.start.max(stripes.start) - stripes.start
+                ..it.end.clamp(stripes.start, stripes.end) - stripes.start
+        };
+        let known: Vec<Range<u64>> =
+            transaction.contents().journal.torn().iter().map(clip).filter(|it| !it.is_empty()).collect();
+        if read.len() == self.data_bricks() {
+            // Without a spare fragment, any stripe seems to be whole.
+            torn.clone_from(&known);
+        }
+        let verdict = Verdict { first: stripes.start, data, torn };
+        if !wrong.is_empty() || verdict.torn != known || read != good {
+            self.prepare(transaction, Change::Data).await?;
+            transaction.contents().journal.remove_torn(&stripes);
+            self.record_torn(transaction, &verdict).await;
+            let (mended, _) = self.mend(transaction, &verdict, &fragments, wrong).await;
+            transaction.contents().needs_flush = true;
+            self.confirm(
+                transaction,
+                Change::Data,
+                read.difference(wrong).union(mended).union(transaction.found().healing()),
+            )
+            .await?;
+            self.store_journal(transaction).await?;
+        }
+        if !wrong.is_empty() {
+            let bricks: Vec<usize> = wrong.iter().collect();
+            let what: String = format!("the other bricks have outvoted the fragments on bricks {bricks:?}");
+            self.report(transaction.gfid(), read, &what).await;
+        }
+        let (sinks, copied_bytes): (BrickSet, u64) = self.mend(transaction, &verdict, &[], sinks).await;
+        Ok(Repaired { sinks, copied_bytes })
+    }
+}

@@ -1,0 +1,220 @@
+//! Changes a file's size and allocation: truncate, fallocate and discard.
+//!
+//! Fragments grow before the stored size does, and shrink after it. A dirty file may therefore have leftovers
+//! beyond its end, which are removed before it grows again.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use gluster_erasure::CHUNK_BYTES;
+use gluster_format::Gfid;
+use gluster_format::dict::Dict;
+use gluster_format::fop::{ANONYMOUS_FD, Discard, FTruncate, Fallocate, Request, Truncate};
+use gluster_format::rpc::Caller;
+
+use super::DisperseSet;
+use super::answers::Answers;
+use super::claims::CONTENTS;
+use super::eager_lock::{Access, Joined};
+use super::fragment::{SIZE, counters};
+use super::journal::{EXTENT_STRIPES_MAX, Extent};
+use super::target::Target;
+use super::transaction::{Change, Transaction};
+use super::write::Writer;
+use crate::Errno;
+use crate::brick_set::BrickSet;
+use crate::transport::RawReply;
+
+const FALLOC_FL_KEEP_SIZE: u32 = 1;
+
+/// The end of a byte range, unless it is beyond the largest file.
+pub fn checked_end(offset: u64, length: u64) -> Result<u64, Errno> {
+    offset.checked_add(length).filter(|end| *end <= i64::MAX as u64).ok_or(Errno::FBIG)
+}
+
+/// The request that sets the length of a fragment on the brick with this transport number.
+pub fn set_length(target: &Target, number: usize, offset: u64) -> Request<'static> {
+    match (target.gfid(), target.fd(number)) {
+        (gfid, ANONYMOUS_FD) => Request::Truncate(Truncate { gfid, offset, ..Truncate::default() }),
+        (gfid, fd) => Request::FTruncate(FTruncate { gfid, fd, offset, ..FTruncate::default() }),
+    }
+}
+
+impl DisperseSet {
+    pub(super) async fn store_size(&self, transaction: &Transaction, size: u64) -> Result<(), Errno> {
+        let values: Dict<'_> =
+            Dict::from_iter([(SIZE.as_bytes(), counters(&[size.wrapping_sub(transaction.size())]))]);
+        let request = |target: &Target, number: usize| target.add(number, values.clone(), Dict::ABSENT);
+        let answers: Answers = self.send_own(transaction, transaction.members(Change::Data), request).await;
+        self.confirm_answers(transaction, &answers).await.map_err(|errno| transaction.abandon(errno))?;
+        transaction.contents().size = size;
+        Ok(())
+    }
+
+    /// Removes what a file has beyond its end. The caller has claimed all of its contents.
+    pub(super) async fn trim(&self, transaction: &Transaction) -> Result<(), Errno> {
+        let (size, target): (u64, Target) = (transaction.size(), self.writable_target(transaction.gfid()));
+        let (last, used): (u64, usize) = (size / self.stripe_bytes(), (size % self.stripe_bytes()) as usize);
+        let is_loose: bool = {
+            let contents = transaction.contents();
+            // A torn stripe can only be replaced whole.
+            contents.has_loose_tail && used != 0 && !contents.journal.is_torn(&(last..last + 1))
+        };
+        if is_loose
+            && self.read_stripe(transaction, &target, last).await?[used..].iter().any(|byte| *byte != 0)
+        {
+            let writer =
+                Writer { target: &target, caller: &Caller::default(), flags: 0, xdata: &Dict::ABSENT };
+            self.write_bytes(transaction, &writer, size, &vec![0; self.stripe_bytes() as usize - used])
+                .await?;
+        }
+        transaction.contents().has_loose_tail = false;
+        if transaction.contents().has_long_fragment {
+            self.set_lengths(transaction, &target, &Caller::default(), size).await?;
+            transaction.contents().has_long_fragment = false;
+        }
+        Ok(())
+    }
+
+    /// Gives the fragments the length for a file of `size` bytes.
+    async fn set_lengths(
+        &self,
+        transaction: &Transaction,
+        target: &Target,
+        caller: &Caller<'_>,
+        size: u64,
+    ) -> Result<RawReply, Errno> {
+        let request = |brick: usize| set_length(target, self.numbers[brick], self.fragment_bytes(size));
+        let (answers, agreed) = self.apply(&[transaction], Change::Data, caller, request, |_| Ok(())).await;
+        answers.take(agreed?.intersection(transaction.good()))
+    }
+
+    /// `fd` is DHT's descriptor, if the file is open.
+    pub(super) async fn truncate(
+        self: &Arc<Self>,
+        caller: &Caller<'_>,
+        gfid: Gfid,
+        fd: Option<i64>,
+        size: u64,
+    ) -> Result<RawReply, Errno> {
+        checked_end(size, 0)?;
+        let target: Target = self.target_of(gfid, fd.unwrap_or(ANONYMOUS_FD))?;
+        let transaction: Joined = self.join(gfid, CONTENTS, Access::Write).await?;
+        self.require_readable(&transaction).await?;
+        let old: u64 = transaction.size();
+        if size > old {
+            self.trim(&transaction).await?;
+        }
+        // Before a file shrinks, this only checks the caller's permission and sets the times.
+        let reply: RawReply = self.set_lengths(&transaction, &target, caller, size.max(old)).await?;
+        if size < old {
+            self.shrink(&transaction, size).await?;
+        } else if size > old {
+            self.store_size(&transaction, size).await?;
+        }
+        self.sized_reply(&reply, 0, [old, size])
+    }
+
+    async fn shrink(&self, transaction: &Transaction, size: u64) -> Result<(), Errno> {
+        // The stored journal may describe finished writes to stripes that are about to go.
+        self.store_journal(transaction).await?;
+        let has_fewer_stripes: bool = self.fragment_bytes(size) < self.fragment_bytes(transaction.size());
+        self.store_size(transaction, size).await?;
+        {
+            let mut contents = transaction.contents();
+            contents.journal.remove_torn(&(self.stripes_of(0..size).end..u64::MAX));
+            (contents.has_loose_tail, contents.has_long_fragment) = (true, has_fewer_stripes);
+            (contents.needs_flush, contents.tail) = (true, None);
+        }
+        self.store_journal(transaction).await?;
+        self.trim(transaction).await
+    }
+
+    pub(super) async fn fallocate(
+        self: &Arc<Self>,
+        caller: &Caller<'_>,
+        fallocate: &Fallocate<'_>,
+    ) -> Result<RawReply, Errno> {
+        if fallocate.size == 0 || fallocate.flags & !FALLOC_FL_KEEP_SIZE != 0 {
+            return Err(if fallocate.size == 0 { Errno::INVAL } else { Errno::OPNOTSUPP });
+        }
+        let end: u64 = checked_end(fallocate.offset, fallocate.size)?;
+        let target: Target = self.target_of(fallocate.gfid, fallocate.fd)?;
+        let transaction: Joined = self.join_to_resize(fallocate.gfid).await?;
+        let (old, stripes): (u64, Range<u64>) = (transaction.size(), self.stripes_of(fallocate.offset..end));
+        let [offset, size]: [u64; 2] =
+            [stripes.start, stripes.end - stripes.start].map(|it| it * CHUNK_BYTES as u64);
+        let request = |brick: usize| {
+            Request::Fallocate(Fallocate {
+                fd: target.fd(self.numbers[brick]),
+                offset,
+                size,
+                ..fallocate.clone()
+            })
+        };
+        let (answers, agreed) = self.apply(&[&transaction], Change::Data, caller, request, |_| Ok(())).await;
+        let reply: Result<RawReply, Errno> = answers.take(agreed?.intersection(transaction.good()));
+        if reply.is_err() {
+            // A brick that ran out of space may have allocated a part.
+            transaction.contents().has_long_fragment = true;
+            self.trim(&transaction).await?;
+        } else if end > old && fallocate.flags == 0 {
+            self.store_size(&transaction, end).await?;
+        }
+        self.sized_reply(&reply?, 0, [old, transaction.size()])
+    }
+
+    /// Punches a hole. The stripes at its edges are overwritten with zeros instead.
+    pub(super) async fn discard(
+        self: &Arc<Self>,
+        caller: &Caller<'_>,
+        discard: &Discard<'_>,
+    ) -> Result<RawReply, Errno> {
+        let wanted_end: u64 = checked_end(discard.offset, discard.size)?;
+        let target: Target = self.target_of(discard.gfid, discard.fd)?;
+        let stripes: Range<u64> = self.stripes_of(discard.offset..wanted_end + 1);
+        let transaction: Joined = self.join(discard.gfid, stripes, Access::Write).await?;
+        let size: u64 = transaction.size();
+        let (start, end): (u64, u64) = (discard.offset.min(size), wanted_end.min(size));
+        let whole_start: u64 = start.next_multiple_of(self.stripe_bytes()).min(end);
+        let whole_end: u64 = (end - end % self.stripe_bytes()).max(whole_start);
+        let writer = Writer { target: &target, caller, flags: 0, xdata: &Dict::ABSENT };
+        let zeros = |bytes: Range<u64>| vec![0; (bytes.end - bytes.start) as usize];
+        let mut reply: RawReply =
+            self.write_bytes(&transaction, &writer, start, &zeros(start..whole_start)).await?;
+        let whole: Range<u64> = whole_start / self.stripe_bytes()..whole_end / self.stripe_bytes();
+        for first in whole.clone().step_by(EXTENT_STRIPES_MAX as usize) {
+            let part: Range<u64> = first..whole.end.min(first + EXTENT_STRIPES_MAX);
+            reply = self.discard_stripes(&transaction, &writer, part).await?;
+        }
+        if whole_end < end {
+            reply = self.write_bytes(&transaction, &writer, whole_end, &zeros(whole_end..end)).await?;
+        }
+        self.sized_reply(&reply, 0, [size; 2])
+    }
+
+    async fn discard_stripes(
+        &self,
+        transaction: &Transaction,
+        writer: &Writer<'_>,
+        stripes: Range<u64>,
+    ) -> Result<RawReply, Errno> {
+        let members: BrickSet = self.prepare(transaction, Change::Data).await?;
+        let [offset, size]: [u64; 2] =
+            [stripes.start, stripes.end - stripes.start].map(|it| it * CHUNK_BYTES as u64);
+        let new: Vec<u32> = vec![crc32c::crc32c(&vec![0; size as usize]); self.numbers.len()];
+        let request = |brick: usize| {
+            let (gfid, fd) = (transaction.gfid(), writer.target.fd(self.numbers[brick]));
+            Request::Discard(Discard { gfid, fd, offset, size, ..Discard::default() })
+        };
+        let extent = Extent { serial: 0, stripes: stripes.clone(), new, old: None };
+        let send = || self.send(transaction.connected(), members, writer.caller, request);
+        let (serial, answers): (Option<u64>, Answers) =
+            self.journaled(transaction, members, vec![extent], send).await;
+        if answers.succeeded().intersection(transaction.good()).len() < self.data_bricks() {
+            return Err(Box::pin(self.undo(transaction, serial, &stripes, &[], &answers)).await);
+        }
+        self.finish_overwrite(transaction, serial, &stripes, answers.succeeded()).await?;
+        answers.take(transaction.good())
+    }
+}

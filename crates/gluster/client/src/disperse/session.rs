@@ -1,0 +1,95 @@
+//! The connection that DHT has to a disperse set, and the locks that DHT takes through it.
+//!
+//! DHT expects a brick's locks and descriptors to last exactly as long as the connection. The set's connection
+//! therefore ends, and everything is released, when too few bricks are left or a lock has lost too many.
+
+use std::sync::{Arc, Mutex};
+
+use gluster_format::fop::{EntryLockCommand, LockCommand, LockKind, LockRange, Request};
+use gluster_format::rpc::Caller;
+
+use super::answers::success;
+use super::brick_lock::{BrickLock, LockId, Scope};
+use super::{DisperseSet, locked};
+use crate::Errno;
+use crate::transport::RawReply;
+
+#[derive(Default)]
+pub struct Session(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    /// The transport's epoch for which `is_connected` was determined.
+    epoch: Option<u64>,
+    is_connected: bool,
+    /// The number of connections that have ended.
+    generation: u32,
+    locks: Vec<BrickLock>,
+}
+
+impl DisperseSet {
+    /// The number of the current connection to the set, as [`crate::Transport::connection`] defines it.
+    pub(super) fn connection(&self) -> Option<u32> {
+        let (epoch, mut state) = (self.transport.epoch(), locked(&self.session.0));
+        if state.epoch != Some(epoch) {
+            let is_connected: bool = self.is_served_by(|number| self.transport.connection(number).is_some());
+            let has_lost_lock: bool =
+                state.locks.iter().any(|lock| lock.holders().len() < self.data_bricks());
+            if state.is_connected && !is_connected || has_lost_lock {
+                state.generation += 1;
+                state.locks.drain(..).for_each(|lock| self.transport.spawn(Box::pin(self.unlock(&lock))));
+                self.files.close_all();
+            }
+            (state.epoch, state.is_connected) = (Some(epoch), is_connected);
+        }
+        state.is_connected.then_some(state.generation)
+    }
+
+    /// Takes or releases one of DHT's locks.
+    pub(super) async fn forward_lock(
+        self: &Arc<Self>,
+        caller: &Caller<'static>,
+        request: &Request<'_>,
+    ) -> Result<RawReply, Errno> {
+        let bytes = |range: &LockRange<'_>, command: u32| {
+            let waits: bool = command == LockCommand::SetWait as u32;
+            (Scope::Bytes(range.start, range.length), LockKind::of(range.kind), waits)
+        };
+        let (gfid, domain, (scope, kind, waits)) = match request {
+            Request::InodeLk(lock) => (lock.gfid, &lock.domain, bytes(&lock.range, lock.command)),
+            Request::FInodeLk(lock) => (lock.gfid, &lock.domain, bytes(&lock.range, lock.command)),
+            Request::EntryLk(lock) => {
+                let is_unlock: bool = lock.command == EntryLockCommand::Unlock as u32;
+                let kind: LockKind = if is_unlock { LockKind::Unlock } else { LockKind::Write };
+                let waits: bool = lock.command == EntryLockCommand::Lock as u32;
+                (lock.gfid, &lock.domain, (Scope::Name(lock.name.to_vec()), Some(kind), waits))
+            }
+            _ => return Err(Errno::INVAL),
+        };
+        // Rebalance locks in the subvolume's own domain, which would block this layer's transactions.
+        let suffix: &[u8] = if **domain == *self.name.as_bytes() { b":dht" } else { b"" };
+        let id = LockId { gfid, domain: [domain, suffix].concat(), scope, owner: caller.clone() };
+        match kind.ok_or(Errno::INVAL)? {
+            LockKind::Unlock => {
+                let lock: BrickLock = {
+                    let locks: &mut Vec<BrickLock> = &mut locked(&self.session.0).locks;
+                    locks.swap_remove(locks.iter().position(|lock| *lock.id() == id).ok_or(Errno::INVAL)?)
+                };
+                self.unlock(&lock).await;
+            }
+            kind => {
+                let connection: Option<u32> = self.connection();
+                let lock: BrickLock = self.lock(id, kind, waits).await?;
+                if self.connection() != connection {
+                    self.unlock(&lock).await;
+                    return Err(Errno::NOTCONN);
+                }
+                let state: &mut State = &mut locked(&self.session.0);
+                state.locks.push(lock);
+                // A brick may have disconnected since the check.
+                state.epoch = None;
+            }
+        }
+        Ok(success(()))
+    }
+}

@@ -1,0 +1,215 @@
+//! Changes one brick's entry under a name, without destroying a fragment that another name needs.
+//!
+//! An inode that has moved is *parked*: renamed to a hidden name in the directory that is being healed. It gets
+//! its proper name when that one is healed.
+
+use gluster_format::Gfid;
+use gluster_format::brick::ANONYMOUS_INODE_DIR_PREFIX;
+use gluster_format::dict::{Dict, Value};
+use gluster_format::fop::{
+    Link, MkDir, MkNod, ReadLink, Rename, Reply, Request, RmDir, SymLink, Target, Unlink,
+};
+use gluster_format::iatt::Iatt;
+use uuid::Uuid;
+
+use super::fragment::{DATA, METADATA};
+use super::health::Health;
+use super::transaction::Transaction;
+use super::{DisperseSet, version};
+use crate::Errno;
+use crate::healer_client::{Dentry, DirectoryReader, HealerClient};
+use crate::inode::{DIRECTORY, FILE, SYMBOLIC_LINK, kind};
+use crate::transport::RawReply;
+
+/// Whether a name is that of a parked inode. Listings hide names with this prefix.
+pub fn is_parked(name: &[u8]) -> bool {
+    name.starts_with(ANONYMOUS_INODE_DIR_PREFIX.as_bytes())
+}
+
+/// A name in a locked directory, on one brick.
+pub struct SinkEntry<'a> {
+    pub set: &'a DisperseSet,
+    pub transaction: &'a Transaction,
+    pub brick: usize,
+    pub name: &'a [u8],
+}
+
+impl SinkEntry<'_> {
+    fn healer(&self) -> HealerClient {
+        self.set.healer(self.brick)
+    }
+
+    /// Sends a change to the brick, as long as the directory is still locked there and for other clients.
+    async fn change(&self, request: Request<'_>) -> Result<(), Errno> {
+        self.transaction.require(self.set.data_bricks())?;
+        if !self.transaction.lock().holders().contains(self.brick) {
+            return Err(Errno::NOTCONN);
+        }
+        self.healer().call(request).await.map(drop)
+    }
+
+    /// Replaces the `present` entry with one for the `wanted` inode, or with none. Adds the inodes that remain
+    /// parked to `parked`.
+    pub async fn replace(
+        &self,
+        present: &Result<Iatt, Errno>,
+        wanted: Option<&Iatt>,
+        parked: &mut Vec<Gfid>,
+    ) -> Result<(), Errno> {
+        match present {
+            Ok(attributes) => self.remove(attributes, parked).await?,
+            Err(Errno::NODATA) => self.remove_without_gfid().await?,
+            Err(_) => {}
+        }
+        match wanted {
+            Some(attributes) => self.create(attributes).await,
+            None => Ok(()),
+        }
+    }
+
+    async fn rename(&self, (old_parent, old_name): (Gfid, &[u8]), new_name: &[u8]) -> Result<(), Errno> {
+        let (new_parent, old_name, new_name) = (self.transaction.gfid(), old_name.into(), new_name.into());
+        self.change(Request::Rename(Rename {
+            old_parent,
+            new_parent,
+            old_name,
+            new_name,
+            ..Rename::default()
+        }))
+        .await
+    }
+
+    async fn park(&self, entry: (Gfid, &[u8]), gfid: Gfid) -> Result<(), Errno> {
+        self.rename(entry, format!("{ANONYMOUS_INODE_DIR_PREFIX}{}", Uuid::from_bytes(gfid)).as_bytes()).await
+    }
+
+    async fn unlink(&self, parent: Gfid, name: &[u8], is_directory: bool) -> Result<(), Errno> {
+        self.change(match is_directory {
+            true => Request::RmDir(RmDir { parent, name: name.into(), ..RmDir::default() }),
+            false => Request::Unlink(Unlink { parent, name: name.into(), ..Unlink::default() }),
+        })
+        .await
+    }
+
+    /// Removes what a brick's crash has left of a creation. Anything but an empty directory may have been put on
+    /// the brick by hand, and is kept under a hidden name.
+    async fn remove_without_gfid(&self) -> Result<(), Errno> {
+        let parent: Gfid = self.transaction.gfid();
+        match self.unlink(parent, self.name, true).await {
+            Err(Errno::NOTDIR | Errno::NOTEMPTY) => {
+                self.park((parent, self.name), self.set.transport.new_gfid()).await
+            }
+            outcome => outcome,
+        }
+    }
+
+    /// Whether removing this entry would take a fragment from an inode that may still exist.
+    async fn is_needed(&self, attributes: &Iatt) -> bool {
+        let inode: Health = self.set.survey(attributes.gfid).await;
+        if kind(attributes.mode) != DIRECTORY
+            && inode.select(|it| it.attributes.nlink > 1).contains(self.brick)
+        {
+            return false;
+        }
+        // The good bricks of a directory have all of its inodes, so unreachable ones can add nothing.
+        let good = self.transaction.good();
+        let unknown = if good.contains(self.brick) {
+            inode.unreachable().intersection(good)
+        } else {
+            inode.unreachable()
+        };
+        inode.present().union(unknown).len() >= self.set.data_bricks()
+    }
+
+    /// Removes the entry, and a directory's contents from the bottom up.
+    async fn remove(&self, attributes: &Iatt, parked: &mut Vec<Gfid>) -> Result<(), Errno> {
+        let mut stack: Vec<(Dentry, Iatt)> =
+            vec![((self.transaction.gfid(), self.name.to_vec()), attributes.clone())];
+        while let Some(((parent, name), attributes)) = stack.pop() {
+            if attributes.gfid != Gfid::default() && self.is_needed(&attributes).await {
+                parked.push(attributes.gfid);
+                if parent != self.transaction.gfid() || !is_parked(&name) {
+                    self.park((parent, &name), attributes.gfid).await?;
+                }
+                continue;
+            }
+            match self.unlink(parent, &name, kind(attributes.mode) == DIRECTORY).await {
+                Err(Errno::NOTEMPTY | Errno::EXIST) => {
+                    let directory: Gfid = attributes.gfid;
+                    let children: Vec<(Vec<u8>, Iatt)> = self.first_entries(directory).await?;
+                    stack.push(((parent, name), attributes));
+                    stack
+                        .extend(children.into_iter().map(|(child, of_child)| ((directory, child), of_child)));
+                }
+                outcome => outcome?,
+            }
+        }
+        Ok(())
+    }
+
+    async fn first_entries(&self, directory: Gfid) -> Result<Vec<(Vec<u8>, Iatt)>, Errno> {
+        let mut reader: DirectoryReader = self.healer().open_directory(directory).await?;
+        loop {
+            let entries: Vec<(Vec<u8>, Iatt)> = reader.next_entries().await?.ok_or(Errno::NOTEMPTY)?;
+            if !entries.is_empty() {
+                return Ok(entries);
+            }
+        }
+    }
+
+    /// Gives the name to the `wanted` inode. If the brick lacks the inode, it gets an empty and outdated copy.
+    async fn create(&self, wanted: &Iatt) -> Result<(), Errno> {
+        let (parent, name, gfid, mode) =
+            (self.transaction.gfid(), self.name.into(), wanted.gfid, wanted.mode);
+        let inode: Health = self.set.survey(gfid).await;
+        if inode.present().contains(self.brick) && kind(mode) == DIRECTORY {
+            let (old_parent, old_name): Dentry =
+                self.healer().locate(gfid, |_| false).await.ok_or(Errno::AGAIN)?;
+            return self.rename((old_parent, &old_name), self.name).await;
+        }
+        if inode.present().contains(self.brick) {
+            return self
+                .change(Request::Link(Link { gfid, new_parent: parent, new_name: name, ..Link::default() }))
+                .await;
+        }
+        let holder: usize = inode
+            .present()
+            .iter()
+            .next()
+            .filter(|_| inode.absent().contains(self.brick))
+            .ok_or(Errno::AGAIN)?;
+        self.set.request_heal(gfid, inode.present()).await?;
+        let latest = |counter: usize| {
+            let versions =
+                inode.fragments(inode.present()).map(|(_, it)| it.version[counter] & !version::HEALING);
+            versions.max().unwrap_or_default()
+        };
+        let mut xdata: Dict<'_> = Dict::from_iter([(&b"gfid-req"[..], Value::Gfid(gfid))]);
+        self.set.add_initial_state(
+            &mut xdata,
+            kind(mode) == FILE,
+            [DATA, METADATA].map(latest).map(version::outdated),
+        );
+        self.change(match kind(mode) {
+            DIRECTORY => Request::MkDir(MkDir { parent, mode, name, xdata, ..MkDir::default() }),
+            SYMBOLIC_LINK => {
+                let request = Request::ReadLink(ReadLink { gfid, size: 4096, ..ReadLink::default() });
+                let answer: RawReply = self.set.healer(holder).call(request).await?;
+                let target = answer.decode::<Reply<'_, Target<'_>>>()?.0.body.path.into_owned().into();
+                Request::SymLink(SymLink { parent, name, target, xdata, ..SymLink::default() })
+            }
+            _ => {
+                xdata.push(&b"glusterfs-internal-fop"[..], Value::Int(1));
+                Request::MkNod(MkNod {
+                    parent,
+                    dev: wanted.device_number().into(),
+                    mode,
+                    name,
+                    xdata,
+                    ..MkNod::default()
+                })
+            }
+        })
+        .await
+    }
+}

@@ -1,0 +1,108 @@
+//! Addresses an inode on the bricks of a set: through an open file if there is one, because an unlinked file can
+//! be reached in no other way, and otherwise by gfid.
+
+use std::sync::Arc;
+
+use gluster_format::Gfid;
+use gluster_format::dict::{Dict, Value};
+use gluster_format::fop::{
+    ANONYMOUS_FD, FGetXattr, FRemoveXattr, FSetAttr, FSetXattr, FStat, FXattrOp, GetXattr, RemoveXattr,
+    Request, SetAttr, SetXattr, Stat, XattrOp,
+};
+
+use super::open_files::OpenFile;
+
+/// `GF_XATTROP_ADD_ARRAY64`.
+const ADD_ARRAY64: u32 = 1;
+
+/// The xdata that exempts a request from a brick's reserve of free space.
+fn internal() -> Dict<'static> {
+    Dict::from_iter([(&b"glusterfs-internal-fop"[..], Value::text("yes"))])
+}
+
+/// An inode, and the open file through which it is reached. The file stays open while the target exists.
+#[derive(Clone)]
+pub struct Target {
+    gfid: Gfid,
+    file: Option<Arc<OpenFile>>,
+}
+
+impl Target {
+    pub const fn new(gfid: Gfid, file: Option<Arc<OpenFile>>) -> Self {
+        Self { gfid, file }
+    }
+
+    pub const fn gfid(&self) -> Gfid {
+        self.gfid
+    }
+
+    /// The descriptor on the brick with this transport number. It is anonymous where the file is not open.
+    pub fn fd(&self, number: usize) -> i64 {
+        self.file.as_ref().map_or(ANONYMOUS_FD, |file| file.fd(number))
+    }
+
+    /// The flags with which the application opened the file.
+    pub fn flags(&self) -> u32 {
+        self.file.as_ref().map_or(0, |file| file.flags())
+    }
+
+    /// Converts a request on the inode to its variant for an open file, or back, as the brick needs it.
+    pub fn address<'a>(&self, number: usize, request: Request<'a>) -> Request<'a> {
+        let fd: i64 = self.fd(number);
+        let by_gfid: Request<'a> = match request {
+            Request::FSetAttr(FSetAttr { gfid, attributes, valid, xdata, .. }) => {
+                Request::SetAttr(SetAttr { gfid, attributes, valid, xdata })
+            }
+            Request::FXattrOp(FXattrOp { gfid, flags, values, xdata, .. }) => {
+                Request::XattrOp(XattrOp { gfid, flags, values, xdata })
+            }
+            other => other,
+        };
+        match by_gfid {
+            request if fd == ANONYMOUS_FD => request,
+            Request::Stat(Stat { gfid, xdata }) => Request::FStat(FStat { gfid, fd, xdata }),
+            Request::SetAttr(SetAttr { gfid, attributes, valid, xdata }) => {
+                Request::FSetAttr(FSetAttr { gfid, fd, attributes, valid, xdata })
+            }
+            Request::XattrOp(XattrOp { gfid, flags, values, xdata }) => {
+                Request::FXattrOp(FXattrOp { gfid, fd, flags, values, xdata })
+            }
+            Request::GetXattr(GetXattr { gfid, name_bytes, name, xdata }) => {
+                Request::FGetXattr(FGetXattr { gfid, fd, name_bytes, name, xdata })
+            }
+            Request::SetXattr(SetXattr { gfid, flags, values, xdata }) => {
+                Request::FSetXattr(FSetXattr { gfid, fd, flags, values, xdata })
+            }
+            Request::RemoveXattr(RemoveXattr { gfid, name, xdata }) => {
+                Request::FRemoveXattr(FRemoveXattr { gfid, fd, name, xdata })
+            }
+            other => other,
+        }
+    }
+
+    pub fn stat<'a>(&self, number: usize, xdata: Dict<'a>) -> Request<'a> {
+        self.address(number, Request::Stat(Stat { gfid: self.gfid, xdata }))
+    }
+
+    /// Adds `values` to the counters of the same names.
+    pub fn add<'a>(&self, number: usize, values: Dict<'a>, xdata: Dict<'a>) -> Request<'a> {
+        self.address(number, Request::XattrOp(XattrOp { gfid: self.gfid, flags: ADD_ARRAY64, values, xdata }))
+    }
+
+    pub fn set_xattr<'a>(&self, number: usize, key: &'a [u8], value: Value<'a>) -> Request<'a> {
+        let values: Dict<'a> = Dict::from_iter([(key, value)]);
+        self.address(
+            number,
+            Request::SetXattr(SetXattr { gfid: self.gfid, flags: 0, values, xdata: internal() }),
+        )
+    }
+
+    /// Removes an xattr with REMOVEXATTR's bulk form, which ignores a missing one.
+    pub fn remove_xattr<'a>(&self, number: usize, key: &'a [u8]) -> Request<'a> {
+        let xdata: Dict<'a> = Dict::from_iter([(key, Value::Uint(0))]);
+        self.address(
+            number,
+            Request::RemoveXattr(RemoveXattr { gfid: self.gfid, xdata, ..Default::default() }),
+        )
+    }
+}

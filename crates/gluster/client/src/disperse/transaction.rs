@@ -1,0 +1,332 @@
+//! A transaction: all that this client does to an inode between taking and releasing its lock.
+
+use std::sync::{Mutex, MutexGuard};
+
+use gluster_format::Gfid;
+use gluster_format::brick::SYNC_XATTROP;
+use gluster_format::dict::{Dict, Value};
+use gluster_format::fop::{Attributes, Reply, Request};
+use gluster_format::rpc::Caller;
+
+use super::answers::Answers;
+use super::brick_lock::BrickLock;
+use super::contents::Contents;
+use super::fragment::{self, DATA, DIRTY, Fragment, METADATA, VERSION, counters};
+use super::health::Health;
+use super::target::Target;
+use super::{DisperseSet, locked, version};
+use crate::Errno;
+use crate::brick_set::BrickSet;
+use crate::connection_snapshot::ConnectionSnapshot;
+use crate::transport::RawReply;
+
+/// The kind of a change, which selects the counters that record it.
+#[derive(Clone, Copy, Eq, PartialEq)]
+pub enum Change {
+    /// A file's contents or a directory's entries, and with them the timestamps.
+    Data,
+    Metadata,
+}
+
+impl Change {
+    const fn counters(self) -> &'static [usize] {
+        match self {
+            Self::Data => &[DATA, METADATA],
+            Self::Metadata => &[METADATA],
+        }
+    }
+}
+
+/// A locked inode. A brick that misses a change is dropped, and takes no further part.
+pub struct Transaction {
+    lock: BrickLock,
+    is_exclusive: bool,
+    found: Health,
+    marks: Mutex<Marks>,
+    contents: Mutex<Contents>,
+    /// Held while the bricks' counters are changed.
+    marking: futures_util::lock::Mutex<()>,
+    /// Held while the journal is sent, because a brick may execute two requests in either order.
+    journaling: futures_util::lock::Mutex<()>,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Marks {
+    dropped: BrickSet,
+    version: [u64; 2],
+    /// For each counter that this transaction has marked dirty, the bricks that took part at the last mark.
+    members: [Option<BrickSet>; 2],
+    /// A change has an unknown outcome. The dirty mark stays, and the next transaction recovers.
+    is_broken: bool,
+}
+
+impl Transaction {
+    pub fn new(lock: BrickLock, is_exclusive: bool, found: Health, contents: Contents) -> Self {
+        let marks = Marks { version: found.version(), ..Marks::default() };
+        let (marks, contents) = (marks.into(), contents.into());
+        Self { lock, is_exclusive, found, marks, contents, marking: ().into(), journaling: ().into() }
+    }
+
+    pub const fn gfid(&self) -> Gfid {
+        self.lock.id().gfid
+    }
+
+    pub const fn lock(&self) -> &BrickLock {
+        &self.lock
+    }
+
+    pub const fn connected(&self) -> &ConnectionSnapshot {
+        self.lock.connected()
+    }
+
+    pub const fn is_exclusive(&self) -> bool {
+        self.is_exclusive
+    }
+
+    /// The state of the bricks when the lock was taken.
+    pub const fn found(&self) -> &Health {
+        &self.found
+    }
+
+    pub fn contents(&self) -> MutexGuard<'_, Contents> {
+        locked(&self.contents)
+    }
+
+    pub fn size(&self) -> u64 {
+        self.contents().size
+    }
+
+    pub async fn journaling(&self) -> futures_util::lock::MutexGuard<'_, ()> {
+        self.journaling.lock().await
+    }
+
+    /// Those of `bricks` that still hold the lock and have missed nothing.
+    pub fn remaining(&self, bricks: BrickSet) -> BrickSet {
+        let dropped: BrickSet = locked(&self.marks).dropped;
+        bricks.intersection(self.lock.holders()).difference(dropped)
+    }
+
+    pub fn good(&self) -> BrickSet {
+        self.remaining(self.found.good())
+    }
+
+    /// The bricks that receive a change: the good ones, and for data also those that are being healed.
+    pub fn members(&self, change: Change) -> BrickSet {
+        let healing: BrickSet = if change == Change::Data { self.found.healing() } else { BrickSet::NONE };
+        self.remaining(self.found.good().union(healing))
+    }
+
+    pub fn drop_bricks(&self, bricks: BrickSet) {
+        let marks: &mut Marks = &mut locked(&self.marks);
+        marks.dropped = marks.dropped.union(bricks);
+    }
+
+    pub fn has_marked(&self, counter: usize) -> bool {
+        locked(&self.marks).members[counter].is_some()
+    }
+
+    pub fn is_broken(&self) -> bool {
+        locked(&self.marks).is_broken
+    }
+
+    /// Gives up after a change that too few bricks have confirmed. Returns `errno`.
+    pub fn abandon(&self, errno: Errno) -> Errno {
+        locked(&self.marks).is_broken = true;
+        errno
+    }
+
+    /// The good bricks, if they are at least `needed`. The error tells a lack of bricks from damage.
+    pub fn require(&self, needed: usize) -> Result<BrickSet, Errno> {
+        let is_complete: bool = self.found.unreachable().is_empty() && self.good() == self.found.good();
+        match self.good() {
+            _ if self.is_broken() => Err(Errno::NOTCONN),
+            good if good.len() >= needed => Ok(good),
+            _ => Err(if is_complete { Errno::IO } else { Errno::NOTCONN }),
+        }
+    }
+}
+
+impl DisperseSet {
+    /// Converts the answers to a LOOKUP or STAT that has asked for the bricks' state.
+    pub(super) fn fragments(&self, answers: &Answers) -> Vec<Result<Fragment, Errno>> {
+        let mut fragments: Vec<Result<Fragment, Errno>> = vec![Err(Errno::NOTCONN); self.numbers.len()];
+        for (brick, answer) in answers.iter() {
+            fragments[brick] =
+                answer.and_then(RawReply::decode::<Reply<'_, Attributes>>).map(|(reply, _)| {
+                    Fragment::read(reply.body.attributes, &reply.xdata, self.code(), self.numbers.len())
+                });
+        }
+        fragments
+    }
+
+    /// Reads the state of an inode from `bricks`.
+    pub(super) async fn inspect(
+        &self,
+        connected: &ConnectionSnapshot,
+        bricks: BrickSet,
+        target: &Target,
+    ) -> Vec<Result<Fragment, Errno>> {
+        let mut xdata: Dict<'_> = Dict::default();
+        fragment::request_state(&mut xdata, &self.name);
+        let request = |brick: usize| target.stat(self.numbers[brick], xdata.clone());
+        self.fragments(&self.send(connected, bricks, &Caller::default(), request).await)
+    }
+
+    /// Sends a request of this layer's own to some bricks of a transaction. `request` gets the inode and the
+    /// brick's transport number.
+    pub(super) async fn send_own<'r>(
+        &self,
+        transaction: &Transaction,
+        bricks: BrickSet,
+        request: impl Fn(&Target, usize) -> Request<'r>,
+    ) -> Answers {
+        let target: Target = self.target(transaction.gfid());
+        let request = |brick: usize| request(&target, self.numbers[brick]);
+        self.send(transaction.connected(), bricks, &Caller::default(), request).await
+    }
+
+    /// The pre-op: makes the bricks ready for a change, and returns those that must receive it.
+    pub(super) async fn prepare(&self, transaction: &Transaction, change: Change) -> Result<BrickSet, Errno> {
+        transaction.require(self.options.quorum())?;
+        if change == Change::Data && !transaction.contents().undecided.is_empty() {
+            return Err(Errno::NOTCONN);
+        }
+        self.mark(transaction, change).await
+    }
+
+    /// Records that a change has reached only the bricks `done`. It may be acknowledged if this succeeds.
+    pub(super) async fn confirm(
+        &self,
+        transaction: &Transaction,
+        change: Change,
+        done: BrickSet,
+    ) -> Result<(), Errno> {
+        transaction.drop_bricks(transaction.members(change).difference(done));
+        self.mark(transaction, change).await.map_err(|errno| transaction.abandon(errno))?;
+        transaction.require(self.options.quorum()).map(drop)
+    }
+
+    /// Marks the members dirty, and steps their version until it differs from that of all other bricks.
+    async fn mark(&self, transaction: &Transaction, change: Change) -> Result<BrickSet, Errno> {
+        let _marking = transaction.marking.lock().await;
+        loop {
+            let good: BrickSet = transaction.require(self.data_bricks())?;
+            let members: BrickSet = transaction.members(change);
+            let old: Marks = *locked(&transaction.marks);
+            let (mut new, mut dirty): (Marks, [u64; 2]) = (old, [0; 2]);
+            for &counter in change.counters() {
+                // A change of metadata alone does not involve the bricks that are being healed.
+                let wanted: BrickSet = if counter == DATA { members } else { good };
+                let stepped: Option<BrickSet> = version::members(self.numbers.len(), old.version[counter]);
+                let is_outdated: bool = old.version[counter] == 0 || stepped.is_some_and(|it| it != good);
+                if old.members[counter] != Some(wanted) && (wanted != self.all() || is_outdated) {
+                    new.version[counter] = version::next(self.numbers.len(), old.version[counter], good);
+                }
+                dirty[counter] = old.members[counter].is_none().into();
+                new.members[counter] = Some(wanted);
+            }
+            if new.members == old.members {
+                return Ok(members);
+            }
+            let answers: Answers =
+                self.send_mark(transaction, members, dirty, (old.version, new.version)).await;
+            transaction.drop_bricks(members.difference(answers.succeeded()));
+            if transaction.good().len() < self.data_bricks() {
+                return Err(transaction.abandon(answers.error(self.data_bricks())));
+            }
+            let marks: &mut Marks = &mut locked(&transaction.marks);
+            (marks.version, marks.members) = (new.version, new.members);
+        }
+    }
+
+    async fn send_mark(
+        &self,
+        transaction: &Transaction,
+        members: BrickSet,
+        dirty: [u64; 2],
+        (old, new): ([u64; 2], [u64; 2]),
+    ) -> Answers {
+        let (mut values, mut xdata): (Dict<'_>, Dict<'_>) = (Dict::default(), Dict::ABSENT);
+        values.push(DIRTY.as_bytes(), counters(&dirty));
+        if new != old {
+            values.push(VERSION.as_bytes(), counters(&[0, 1].map(|at| new[at].wrapping_sub(old[at]))));
+            if members != self.all() {
+                // If a power cut undid the step, the stale bricks would look as good as these.
+                xdata.push(SYNC_XATTROP.as_bytes(), Value::Int(1));
+            }
+        }
+        let unversioned: BrickSet = transaction.found.select(|it| !it.has_version).intersection(members);
+        if old == [0; 2] && !unversioned.is_empty() {
+            // An interrupted step is completed only from a stored version.
+            let zeros =
+                |target: &Target, number| target.set_xattr(number, VERSION.as_bytes(), counters(&old));
+            self.send_own(transaction, unversioned, zeros).await;
+        }
+        self.send_own(transaction, members, |target, number| {
+            target.add(number, values.clone(), xdata.clone())
+        })
+        .await
+    }
+
+    /// The post-op: clears this transaction's dirty marks, unless they are all that tells a healer of its work.
+    pub(super) async fn conclude(&self, transaction: &Transaction) -> Result<(), Errno> {
+        let change: Change = match [DATA, METADATA].map(|counter| transaction.has_marked(counter)) {
+            [true, _] => Change::Data,
+            [false, true] => Change::Metadata,
+            [false, false] => return Ok(()),
+        };
+        if change == Change::Data {
+            self.settle_contents(transaction).await?;
+        }
+        // A brick that has disconnected may have lost what it had not flushed.
+        let members: BrickSet = self.mark(transaction, change).await?;
+        let is_complete: bool = transaction.good() == self.all();
+        let is_sound: bool = change == Change::Metadata || transaction.contents().is_sound();
+        let mut dirty: [u64; 2] = [0; 2];
+        for &counter in change.counters() {
+            let stays_dirty: bool =
+                transaction.found.fragments(transaction.good()).all(|(_, it)| it.dirty[counter] > 0);
+            if stays_dirty || is_complete && (is_sound || counter == METADATA) {
+                dirty[counter] = 1u64.wrapping_neg();
+            }
+        }
+        let values: Dict<'_> = Dict::from_iter([(DIRTY.as_bytes(), counters(&dirty))]);
+        let bricks: BrickSet = if dirty == [0; 2] { BrickSet::NONE } else { members };
+        self.send_own(transaction, bricks, |target, number| target.add(number, values.clone(), Dict::ABSENT))
+            .await;
+        Ok(())
+    }
+
+    /// Sends a change to the good bricks that `transactions` have in common, and confirms it on the largest
+    /// group whose answers have the same `key`. Returns all answers, and that group.
+    pub(super) async fn apply<'r, K: PartialEq>(
+        &self,
+        transactions: &[&Transaction],
+        change: Change,
+        caller: &Caller<'_>,
+        request: impl Fn(usize) -> Request<'r>,
+        key: fn(&RawReply) -> Result<K, Errno>,
+    ) -> (Answers, Result<BrickSet, Errno>) {
+        let mut bricks: BrickSet = self.all();
+        for transaction in transactions {
+            match self.prepare(transaction, change).await {
+                Ok(members) => bricks = bricks.intersection(members),
+                Err(errno) => return (Answers::default(), Err(errno)),
+            }
+        }
+        if bricks.len() < self.options.quorum() {
+            return (Answers::default(), Err(Errno::NOTCONN));
+        }
+        let answers: Answers = self.send(transactions[0].connected(), bricks, caller, request).await;
+        let agreed: BrickSet = answers.vote(key).first().map_or(BrickSet::NONE, |(_, group)| *group);
+        let mut outcome: Result<BrickSet, Errno> = Ok(agreed);
+        for transaction in transactions {
+            if agreed.len() < self.data_bricks() {
+                outcome = Err(transaction.abandon(answers.error(self.data_bricks())));
+            } else if let Err(errno) = self.confirm(transaction, change, agreed).await {
+                outcome = Err(errno);
+            }
+        }
+        (answers, outcome)
+    }
+}

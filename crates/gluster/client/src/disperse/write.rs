@@ -1,0 +1,366 @@
+//! Writes a file: completes partial stripes, encodes them, and sends each brick its fragment.
+
+use std::borrow::Cow;
+use std::ops::Range;
+use std::sync::Arc;
+
+use gluster_erasure::CHUNK_BYTES;
+use gluster_format::Gfid;
+use gluster_format::dict::{Dict, Value};
+use gluster_format::fop::{Fsync, PrePost, Reply, Request, Write};
+use gluster_format::rpc::Caller;
+
+use super::DisperseSet;
+use super::answers::{Answers, encode};
+use super::claims::{ATTRIBUTES, CONTENTS};
+use super::eager_lock::{Access, Joined};
+use super::journal::{EXTENT_STRIPES_MAX, Extent, JOURNAL};
+use super::target::Target;
+use super::transaction::{Change, Transaction};
+use crate::Errno;
+use crate::brick_set::BrickSet;
+use crate::handle::{O_APPEND, O_DSYNC};
+use crate::transport::RawReply;
+
+/// Who writes, and how.
+pub struct Writer<'a> {
+    pub target: &'a Target,
+    pub caller: &'a Caller<'a>,
+    pub flags: u32,
+    pub xdata: &'a Dict<'a>,
+}
+
+/// The number and the former data of each stripe that a write changes in part.
+type OldStripes = Vec<(u64, Vec<u8>)>;
+
+impl DisperseSet {
+    pub(super) async fn write(
+        self: &Arc<Self>,
+        caller: &Caller<'_>,
+        write: &Write<'_>,
+        payload: &[u8],
+    ) -> Result<RawReply, Errno> {
+        let bytes: &[u8] = payload.get(..write.size as usize).ok_or(Errno::INVAL)?;
+        let target: Target = self.target_of(write.gfid, write.fd)?;
+        let flags: u32 = write.flags | target.flags();
+        let end: u64 = write.offset.saturating_add(write.size.into());
+        let in_place: Option<Joined> = match flags & O_APPEND {
+            0 => Some(
+                self.join(
+                    write.gfid,
+                    self.stripes_of(write.offset..end + u64::from(bytes.is_empty())),
+                    Access::Write,
+                )
+                .await?,
+            ),
+            _ => None,
+        };
+        let transaction: Joined = match in_place.filter(|transaction| end <= transaction.size()) {
+            Some(transaction) => transaction,
+            None => self.join_to_resize(write.gfid).await?,
+        };
+        let size: u64 = transaction.size();
+        let offset: u64 = if flags & O_APPEND == 0 { write.offset } else { size };
+        let end: u64 = super::resize::checked_end(offset, write.size.into())?;
+        let writer = Writer { target: &target, caller, flags: write.flags & !O_APPEND, xdata: &write.xdata };
+        let reply: RawReply = self.write_bytes(&transaction, &writer, offset, bytes).await?;
+        if end > size && !bytes.is_empty() {
+            self.store_size(&transaction, end).await?;
+            if flags & O_DSYNC != 0 {
+                self.flush_file(&transaction, &Dict::ABSENT).await?;
+            }
+        }
+        self.sized_reply(&reply, write.size as i32, [size, transaction.size()])
+    }
+
+    /// Converts a brick's reply to a change of a file, given the file's size before and after.
+    pub(super) fn sized_reply(
+        &self,
+        reply: &RawReply,
+        result: i32,
+        [pre, post]: [u64; 2],
+    ) -> Result<RawReply, Errno> {
+        let (Reply { xdata, body, .. }, _) = reply.decode::<Reply<'_, PrePost>>()?;
+        let body =
+            PrePost { pre: self.file_attributes(body.pre, pre), post: self.file_attributes(body.post, post) };
+        Ok(encode(&Reply { result, errno: 0, xdata, body }))
+    }
+
+    /// Writes `bytes` without changing the stored size. Returns a good brick's reply.
+    pub(super) async fn write_bytes(
+        &self,
+        transaction: &Transaction,
+        writer: &Writer<'_>,
+        offset: u64,
+        bytes: &[u8],
+    ) -> Result<RawReply, Errno> {
+        self.require_readable(transaction).await?;
+        let (size, end): (u64, u64) = (transaction.size(), offset + bytes.len() as u64);
+        let stripes: Range<u64> = if bytes.is_empty() { 0..0 } else { self.stripes_of(offset..end) };
+        if stripes.end - stripes.start > EXTENT_STRIPES_MAX {
+            return Err(Errno::INVAL);
+        }
+        let mut old: OldStripes = Vec::new();
+        for stripe in
+            [stripes.clone().next(), (stripes.start + 1..stripes.end).next_back()].into_iter().flatten()
+        {
+            let stored: Range<u64> =
+                stripe * self.stripe_bytes()..size.min((stripe + 1) * self.stripe_bytes());
+            if !stored.is_empty() && (stored.start < offset || end < stored.end) {
+                old.push((stripe, self.read_stripe(transaction, writer.target, stripe).await?));
+            }
+        }
+        let data: Cow<'_, [u8]> = self.complete_stripes(&stripes, &old, offset, bytes);
+        transaction.contents().tail.take_if(|(cached, _)| stripes.contains(cached));
+        let reply: RawReply = self.write_stripes(transaction, writer, &stripes, &data, &old).await?;
+        if end >= size && !bytes.is_empty() && !end.is_multiple_of(self.stripe_bytes()) {
+            let last: Vec<u8> = data[data.len() - self.stripe_bytes() as usize..].to_vec();
+            transaction.contents().tail = Some((stripes.end - 1, last));
+        }
+        Ok(reply)
+    }
+
+    /// Pads `bytes` to whole stripes, with old data or zeros.
+    fn complete_stripes<'a>(
+        &self,
+        stripes: &Range<u64>,
+        old: &OldStripes,
+        offset: u64,
+        bytes: &'a [u8],
+    ) -> Cow<'a, [u8]> {
+        let position = |stripe: u64| ((stripe - stripes.start) * self.stripe_bytes()) as usize;
+        if bytes.len() == position(stripes.end) {
+            return bytes.into();
+        }
+        let mut data: Vec<u8> = vec![0; position(stripes.end)];
+        for (stripe, old) in old {
+            data[position(*stripe)..][..old.len()].copy_from_slice(old);
+        }
+        data[(offset % self.stripe_bytes()) as usize..][..bytes.len()].copy_from_slice(bytes);
+        data.into()
+    }
+
+    async fn write_stripes(
+        &self,
+        transaction: &Transaction,
+        writer: &Writer<'_>,
+        stripes: &Range<u64>,
+        data: &[u8],
+        old: &OldStripes,
+    ) -> Result<RawReply, Errno> {
+        let members: BrickSet = self.prepare(transaction, Change::Data).await?;
+        let fragments: Vec<Vec<u8>> = self.code().encode(data, &members.iter().collect::<Vec<usize>>());
+        let overwritten: Range<u64> =
+            stripes.start..stripes.end.min(self.stripes_of(0..transaction.size()).end);
+        let extents: Vec<Extent> = self.extents(&overwritten, members, &fragments, old);
+        let (offset, length): (u64, usize) = (stripes.start * CHUNK_BYTES as u64, fragments[0].len());
+        let request = |brick: usize| {
+            let (gfid, fd) = (transaction.gfid(), writer.target.fd(self.numbers[brick]));
+            let (size, flags, xdata) = (length as u32, writer.flags, writer.xdata.clone());
+            Request::Write(Write { gfid, fd, offset, size, flags, xdata })
+        };
+        let send = || self.send_with(transaction.connected(), members, writer.caller, &fragments, request);
+        let (serial, answers): (Option<u64>, Answers) =
+            self.journaled(transaction, members, extents, send).await;
+        let replies = answers.decoded::<Reply<'_, ()>>().into_iter();
+        let done: BrickSet =
+            replies.filter(|(_, it)| it.result as usize == length).map(|(brick, _)| brick).collect();
+        if done.intersection(transaction.good()).len() < self.data_bricks() {
+            return Err(Box::pin(self.undo(transaction, serial, &overwritten, old, &answers)).await);
+        }
+        self.finish_overwrite(transaction, serial, stripes, done).await?;
+        answers.take(done.intersection(transaction.good()))
+    }
+
+    /// Confirms an overwrite of whole stripes on the bricks `done`, and removes it from the journal.
+    pub(super) async fn finish_overwrite(
+        &self,
+        transaction: &Transaction,
+        serial: Option<u64>,
+        stripes: &Range<u64>,
+        done: BrickSet,
+    ) -> Result<(), Errno> {
+        self.confirm(transaction, Change::Data, done).await.map_err(|errno| transaction.abandon(errno))?;
+        if let Some(serial) = serial {
+            let mut contents = transaction.contents();
+            contents.journal.finish(serial);
+            contents.journal.remove_torn(stripes);
+            contents.needs_flush = true;
+        }
+        Ok(())
+    }
+
+    /// The journal entries for the `overwritten` stripes, with which `fragments` begin. A stripe whose old data is
+    /// known gets its own.
+    fn extents(
+        &self,
+        overwritten: &Range<u64>,
+        members: BrickSet,
+        fragments: &[Vec<u8>],
+        old: &OldStripes,
+    ) -> Vec<Extent> {
+        let checksums = |fragments: &[Vec<u8>], bytes: Range<usize>| -> Vec<u32> {
+            let mut sums: Vec<u32> = vec![0; self.numbers.len()];
+            members
+                .iter()
+                .zip(fragments)
+                .for_each(|(brick, it)| sums[brick] = crc32c::crc32c(&it[bytes.clone()]));
+            sums
+        };
+        let mut bounds: Vec<u64> = vec![overwritten.start, overwritten.end.max(overwritten.start)];
+        bounds.extend(old.iter().flat_map(|(stripe, _)| [*stripe, stripe + 1]));
+        bounds.sort_unstable();
+        bounds.dedup();
+        let position = |stripe: u64| (stripe - overwritten.start) as usize * CHUNK_BYTES;
+        let extent = |pair: &[u64]| Extent {
+            serial: 0,
+            stripes: pair[0]..pair[1],
+            new: checksums(fragments, position(pair[0])..position(pair[1])),
+            old: old.iter().find(|(stripe, _)| *stripe == pair[0]).map(|(_, data)| {
+                checksums(&self.code().encode(data, &members.iter().collect::<Vec<usize>>()), 0..CHUNK_BYTES)
+            }),
+        };
+        bounds.windows(2).map(extent).collect()
+    }
+
+    /// Sends the journal with `extents` added, and directly behind it the change that `send` makes. A brick that
+    /// receives the change has therefore received the journal. Returns the extents' serial number, if any.
+    pub(super) async fn journaled<F: Future<Output = Answers>>(
+        &self,
+        transaction: &Transaction,
+        members: BrickSet,
+        extents: Vec<Extent>,
+        send: impl FnOnce() -> F,
+    ) -> (Option<u64>, Answers) {
+        if extents.is_empty() {
+            return (None, send().await);
+        }
+        let mut turn = Some(transaction.journaling().await);
+        let target: Target = self.target(transaction.gfid());
+        let (serial, has_room, stored) = {
+            let mut contents = transaction.contents();
+            let serial: u64 = contents.journal.begin(members, extents);
+            contents.is_journal_stored = true;
+            let value: Value<'_> = Value::Binary(contents.journal.encode().into());
+            let request =
+                |brick: usize| target.set_xattr(self.numbers[brick], JOURNAL.as_bytes(), value.clone());
+            let stored = self.send(transaction.connected(), members, &Caller::default(), request);
+            (serial, contents.journal.has_room(), stored)
+        };
+        let sent: F = send();
+        // A brick without the journal still has the change, or is dropped for missing it.
+        stored.await;
+        turn.take_if(|_| has_room);
+        (Some(serial), sent.await)
+    }
+
+    /// Replaces the bricks' journal with the current one, or removes it if that is empty.
+    pub(super) async fn store_journal(&self, transaction: &Transaction) -> Result<(), Errno> {
+        let _turn = transaction.journaling().await;
+        let members: BrickSet = transaction.members(Change::Data);
+        let value: Option<Value<'_>> = {
+            let mut contents = transaction.contents();
+            let is_needed: bool =
+                !contents.journal.extents().is_empty() || !contents.journal.torn().is_empty();
+            if !std::mem::replace(&mut contents.is_journal_stored, is_needed) && !is_needed {
+                return Ok(());
+            }
+            contents.journal.begin(members, Vec::new());
+            is_needed.then(|| Value::Binary(contents.journal.encode().into()))
+        };
+        let request = |target: &Target, number: usize| match &value {
+            Some(value) => target.set_xattr(number, JOURNAL.as_bytes(), value.clone()),
+            None => target.remove_xattr(number, JOURNAL.as_bytes()),
+        };
+        let answers: Answers = self.send_own(transaction, members, request).await;
+        self.confirm_answers(transaction, &answers).await
+    }
+
+    /// Confirms a change of a file's contents on the bricks that have answered with success.
+    pub(super) async fn confirm_answers(
+        &self,
+        transaction: &Transaction,
+        answers: &Answers,
+    ) -> Result<(), Errno> {
+        let done: BrickSet =
+            answers.require(self.data_bricks()).map_err(|errno| transaction.abandon(errno))?;
+        self.confirm(transaction, Change::Data, done).await
+    }
+
+    /// Restores what it can of the stripes that a failed write has changed on some bricks, and returns the write's
+    /// error. Where a brick's answer is unknown, the next transaction decides from the journal.
+    pub(super) async fn undo(
+        &self,
+        transaction: &Transaction,
+        serial: Option<u64>,
+        overwritten: &Range<u64>,
+        old: &[(u64, Vec<u8>)],
+        answers: &Answers,
+    ) -> Errno {
+        let changed: BrickSet = answers.succeeded();
+        if !answers.failed_with(Errno::NOTCONN).is_empty() {
+            return transaction.abandon(Errno::NOTCONN);
+        }
+        let unchanged: BrickSet = transaction.good().difference(changed);
+        let mut is_restored: bool = old.len() == overwritten.clone().count() || changed.is_empty();
+        if !is_restored && unchanged.len() >= self.data_bricks() {
+            is_restored = self.restore_from(transaction, unchanged, overwritten, changed).await;
+        } else {
+            for (stripe, data) in old {
+                is_restored &= self.rewrite(transaction, *stripe, data, changed).await == changed;
+            }
+        }
+        if let Some(serial) = serial.filter(|_| is_restored) {
+            transaction.contents().journal.finish(serial);
+            // On failure the transaction is abandoned, and the journal stays.
+            let _ = self.store_journal(transaction).await;
+        }
+        // Only a full disk makes a brick write less than it was given.
+        let errno: Errno = answers.iter().find_map(|(_, answer)| answer.err()).unwrap_or(Errno::NOSPC);
+        if changed.is_empty() { errno } else { transaction.abandon(errno) }
+    }
+
+    /// Flushes a file on the bricks, and returns a good brick's reply. The size is an xattr, so fdatasync(2)
+    /// would not do.
+    async fn flush_file(&self, transaction: &Transaction, xdata: &Dict<'_>) -> Result<RawReply, Errno> {
+        let gfid: Gfid = transaction.gfid();
+        transaction.require(self.data_bricks())?;
+        transaction.contents().needs_flush = false;
+        let request = |target: &Target, number: usize| {
+            Request::Fsync(Fsync { gfid, fd: target.fd(number), data_only: 0, xdata: xdata.clone() })
+        };
+        let answers: Answers = self.send_own(transaction, transaction.members(Change::Data), request).await;
+        // A brick that has not flushed may lose the data, even if it has missed no write.
+        if answers.succeeded() != self.all() {
+            self.confirm_answers(transaction, &answers).await?;
+        }
+        answers.take(transaction.good())
+    }
+
+    pub(super) async fn fsync(self: &Arc<Self>, fsync: &Fsync<'_>) -> Result<RawReply, Errno> {
+        self.target_of(fsync.gfid, fsync.fd)?;
+        let transaction: Joined = self.join(fsync.gfid, ATTRIBUTES, Access::Sync).await?;
+        if !transaction.contents().undecided.is_empty() {
+            return Err(Errno::NOTCONN);
+        }
+        let reply: RawReply = self.flush_file(&transaction, &fsync.xdata).await?;
+        self.sized_reply(&reply, 0, [transaction.size(); 2])
+    }
+
+    /// Flushes what a transaction has overwritten, after which its journal entries are not needed.
+    pub(super) async fn settle_contents(&self, transaction: &Transaction) -> Result<(), Errno> {
+        transaction.require(self.data_bricks())?;
+        if transaction.contents().needs_flush {
+            self.flush_file(transaction, &Dict::ABSENT).await?;
+        }
+        self.store_journal(transaction).await
+    }
+
+    /// Joins a transaction in order to change a file's size, once nothing is left beyond the present one.
+    pub(super) async fn join_to_resize(self: &Arc<Self>, gfid: Gfid) -> Result<Joined, Errno> {
+        let transaction: Joined = self.join(gfid, CONTENTS, Access::Write).await?;
+        self.require_readable(&transaction).await?;
+        Box::pin(self.trim(&transaction)).await?;
+        Ok(transaction)
+    }
+}

@@ -1,0 +1,199 @@
+//! A healer's calls to a single brick, shared by replica sets and disperse sets: the brick's indices and
+//! directories, and the paths of its inodes.
+
+use std::sync::Arc;
+
+use gluster_format::dict::Value;
+use gluster_format::fop::{
+    Entry, EntryPlus, GetXattr, Listing, Lookup, OpenDir, OpenedFd, PrePost, ReadDir, Release, Reply,
+    Request, RmDir, Unlink, Values,
+};
+use gluster_format::iatt::Iatt;
+use gluster_format::rpc::Caller;
+use gluster_format::{Gfid, ROOT};
+use uuid::Uuid;
+
+use crate::Errno;
+use crate::transport::{RawReply, Transport};
+
+/// The pid `GF_CLIENT_PID_SELF_HEALD`, for calls that create an inode. Upstream's bricks need it for their
+/// changelog, and to accept the requested gfid.
+const SELF_HEALD_PID: i32 = -6;
+
+/// The pid `GF_CLIENT_PID_NO_ROOT_SQUASH`, for a healer's other calls. Upstream's bricks serve any other
+/// internal pid from one thread, and their idle threads spin while a second such call is queued
+/// (`iot_worker`).
+pub const HEALER_PID: i32 = -4;
+
+/// The virtual xattr that returns the gfid of a brick's index of inodes with pending counts
+/// (`indices/xattrop`).
+pub const PENDING_INDEX: &str = "glusterfs.xattrop_index_gfid";
+
+/// Virtual xattrs that return an inode's path. Upstream answers `GFID_TO_PATH_KEY` from its inode table, and
+/// `GFID2PATH_VIRT_XATTR_KEY` from disk.
+const PATH_KEYS: [&str; 2] = ["glusterfs.gfid2path", "glusterfs.gfidtopath"];
+
+/// The size of one READDIR request.
+const READDIR_BYTES: u32 = 128 << 10;
+
+/// A directory entry: the parent's gfid and the name.
+pub type Dentry = (Gfid, Vec<u8>);
+
+/// One brick, called with a healer's credentials.
+#[derive(Clone)]
+pub struct HealerClient {
+    transport: Arc<dyn Transport>,
+    /// The brick's transport number.
+    number: usize,
+}
+
+impl HealerClient {
+    pub fn new(transport: &Arc<dyn Transport>, number: usize) -> Self {
+        Self { transport: Arc::clone(transport), number }
+    }
+
+    pub async fn call(&self, request: Request<'_>) -> Result<RawReply, Errno> {
+        let creates: bool = matches!(request, Request::MkNod(_) | Request::MkDir(_));
+        let pid: i32 = if creates { SELF_HEALD_PID } else { HEALER_PID };
+        let receiver = self.transport.call(self.number, &Caller { pid, ..Caller::default() }, &request, &[]);
+        let reply: RawReply = receiver.await.map_err(|_| Errno::NOTCONN)?;
+        reply.status().map(|()| reply)
+    }
+
+    async fn xattr(&self, gfid: Gfid, key: &str) -> Result<Vec<u8>, Errno> {
+        let request = GetXattr {
+            gfid,
+            name_bytes: key.len() as u32,
+            name: key.as_bytes().into(),
+            ..GetXattr::default()
+        };
+        let answer: RawReply = self.call(Request::GetXattr(request)).await?;
+        let values = answer.decode::<Reply<'_, Values<'_>>>()?.0.body.values;
+        values.get(key).and_then(Value::as_bytes).map(<[u8]>::to_vec).ok_or(Errno::IO)
+    }
+
+    async fn text_xattr(&self, gfid: Gfid, key: &str) -> Option<Vec<u8>> {
+        Value::Text(self.xattr(gfid, key).await.ok()?.into()).as_text().map(<[u8]>::to_vec)
+    }
+
+    /// The UUID of the brick's server, if the brick reports one.
+    pub async fn server(&self) -> Option<Uuid> {
+        Uuid::try_parse_ascii(&self.text_xattr(ROOT, "trusted.glusterfs.node-uuid").await?).ok()
+    }
+
+    /// The gfid of one of the brick's index directories.
+    pub async fn index_gfid(&self, index_key: &str) -> Result<Gfid, Errno> {
+        self.xattr(ROOT, index_key).await?.try_into().map_err(|_| Errno::IO)
+    }
+
+    /// An inode's path, or `<gfid:…>` if the brick cannot resolve it.
+    pub async fn path(&self, gfid: Gfid) -> Vec<u8> {
+        for key in PATH_KEYS {
+            if let Some(path) = self.text_xattr(gfid, key).await.filter(|path| path.starts_with(b"/")) {
+                return path.strip_suffix(b"/").filter(|rest| !rest.is_empty()).unwrap_or(&path).to_vec();
+            }
+        }
+        format!("<gfid:{}>", Uuid::from_bytes(gfid)).into_bytes()
+    }
+
+    /// The attributes of the inode that `name` in `parent` refers to.
+    pub async fn lookup(&self, parent: Gfid, name: &[u8]) -> Result<Iatt, Errno> {
+        let request = Lookup { parent, name: name.into(), ..Lookup::default() };
+        Ok(self.call(Request::Lookup(request)).await?.decode::<Reply<'_, PrePost>>()?.0.body.pre)
+    }
+
+    /// Finds a name of an inode. Returns one for which `is_parked` holds only if the inode has no other.
+    pub async fn locate(&self, gfid: Gfid, is_parked: impl Fn(&Dentry) -> bool) -> Option<Dentry> {
+        let path: Vec<u8> = self.path(gfid).await;
+        let (mut entry, mut parked, mut reached): (Option<Dentry>, Option<Dentry>, Gfid) = (None, None, ROOT);
+        for name in path.strip_prefix(b"/")?.split(|byte| *byte == b'/') {
+            // The paths of several hard links are joined by colons.
+            for name in [Some(name), name.strip_suffix(b":")].into_iter().flatten() {
+                if let Ok(found) = self.lookup(reached, name).await {
+                    entry = Some((reached, name.to_vec()));
+                    reached = found.gfid;
+                    break;
+                }
+            }
+            if reached == gfid {
+                if !is_parked(entry.as_ref()?) {
+                    return entry;
+                }
+                (parked, reached) = (entry.take(), ROOT);
+            }
+        }
+        parked
+    }
+
+    /// Removes an entry from an index or from the anonymous inode directory. If that fails, the next crawl
+    /// finds the entry again.
+    pub async fn remove_internal_entry(&self, parent: Gfid, name: &[u8], is_directory: bool) {
+        let request: Request<'_> = match is_directory {
+            true => Request::RmDir(RmDir { parent, flags: 1, name: name.into(), ..RmDir::default() }),
+            false => Request::Unlink(Unlink { parent, name: name.into(), ..Unlink::default() }),
+        };
+        drop(self.call(request).await);
+    }
+
+    pub async fn open_directory(&self, gfid: Gfid) -> Result<DirectoryReader, Errno> {
+        let connection: Option<u32> = self.transport.connection(self.number);
+        let answer: RawReply = self.call(Request::OpenDir(OpenDir { gfid, ..OpenDir::default() })).await?;
+        let fd: i64 = answer.decode::<Reply<'_, OpenedFd>>()?.0.body.fd;
+        Ok(DirectoryReader { brick: self.clone(), connection, gfid, fd, offset: 0 })
+    }
+}
+
+/// An open directory on one brick, with the READDIR position. Dropping it closes the directory.
+pub struct DirectoryReader {
+    brick: HealerClient,
+    /// The connection to which `fd` belongs.
+    connection: Option<u32>,
+    gfid: Gfid,
+    fd: i64,
+    offset: u64,
+}
+
+impl DirectoryReader {
+    fn is_connected(&self) -> bool {
+        self.brick.transport.connection(self.brick.number) == self.connection
+    }
+
+    fn request(&self) -> Result<ReadDir<'static>, Errno> {
+        let Self { gfid, fd, offset, .. } = *self;
+        let request = ReadDir { gfid, fd, offset, size: READDIR_BYTES, ..ReadDir::default() };
+        self.is_connected().then_some(request).ok_or(Errno::NOTCONN)
+    }
+
+    /// Reads the next batch of names. Returns `None` at the end.
+    pub async fn next_names(&mut self) -> Result<Option<Vec<Vec<u8>>>, Errno> {
+        let answer: RawReply = self.brick.call(Request::ReadDir(self.request()?)).await?;
+        let entries: Vec<Entry<'_>> = answer.decode::<Reply<'_, Listing<Entry<'_>>>>()?.0.body.0;
+        let Some(last) = entries.last() else { return Ok(None) };
+        self.offset = last.offset;
+        Ok(Some(entries.iter().map(|entry| entry.name.to_vec()).filter(|name| !is_dot(name)).collect()))
+    }
+
+    /// Reads the next batch of names with their attributes. Returns `None` at the end.
+    pub async fn next_entries(&mut self) -> Result<Option<Vec<(Vec<u8>, Iatt)>>, Errno> {
+        let answer: RawReply = self.brick.call(Request::ReadDirP(self.request()?)).await?;
+        let entries: Vec<EntryPlus<'_>> = answer.decode::<Reply<'_, Listing<EntryPlus<'_>>>>()?.0.body.0;
+        let Some(last) = entries.last() else { return Ok(None) };
+        self.offset = last.offset;
+        let named = entries.into_iter().map(|entry| (entry.name.to_vec(), entry.attributes));
+        Ok(Some(named.filter(|(name, _)| !is_dot(name)).collect()))
+    }
+}
+
+impl Drop for DirectoryReader {
+    fn drop(&mut self) {
+        if self.is_connected() {
+            let request = Request::ReleaseDir(Release { gfid: self.gfid, fd: self.fd, ..Release::default() });
+            let caller = Caller { pid: HEALER_PID, ..Caller::default() };
+            drop(self.brick.transport.call(self.brick.number, &caller, &request, &[]));
+        }
+    }
+}
+
+fn is_dot(name: &[u8]) -> bool {
+    matches!(name, b"." | b"..")
+}
