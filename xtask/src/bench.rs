@@ -14,7 +14,7 @@ pub fn run(
     name: &str,
     json: Option<&Path>,
     quick: bool,
-    limit_mbit: Option<u32>,
+    options: Vec<String>,
 ) -> anyhow::Result<bool> {
     setup::quietly("bench")?;
     let programs = workspace.build_programs(&["lockstep", "bench"], Profile::Release)?;
@@ -26,6 +26,6 @@ pub fn run(
     if quick {
         bench.arg("--quick");
     }
-    bench.args(limit_mbit.map(|mbit| format!("--limit-mbit={mbit}")));
+    bench.args(options);
     process::succeeds(&mut bench)
 }

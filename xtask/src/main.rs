@@ -132,6 +132,12 @@ enum Command {
         /// gluster: links are as fast as this machine, as with `nova boot --no-limits`; the default
         #[arg(long, conflicts_with = "limit_mbit")]
         no_limits: bool,
+        /// gluster: the kinds of volume, with commas: replicated (the default), sharded, dispersed, tls
+        #[arg(long, value_name = "KINDS")]
+        volumes: Option<String>,
+        /// gluster: compare with the GlusterFS packages that are unpacked here
+        #[arg(long, value_name = "DIR")]
+        gluster: Option<String>,
     },
     /// Install the binary, its command links, the units and the manual pages
     Install {
@@ -197,8 +203,13 @@ fn run(command: Command) -> anyhow::Result<bool> {
         Command::Fuzz { target, seconds, seed, guided, list } => {
             suite::fuzz(&workspace, target.as_deref(), seconds, seed, guided, list)
         }
-        Command::Bench { name, json, quick, limit_mbit, .. } => {
-            bench::run(&workspace, &name, json.as_deref(), quick, limit_mbit)
+        Command::Bench { name, json, quick, limit_mbit, volumes, gluster, .. } => {
+            let options: [Option<String>; 3] = [
+                limit_mbit.map(|mbit| format!("--limit-mbit={mbit}")),
+                volumes.map(|kinds| format!("--volumes={kinds}")),
+                gluster.map(|packages| format!("--gluster={packages}")),
+            ];
+            bench::run(&workspace, &name, json.as_deref(), quick, options.into_iter().flatten().collect())
         }
         Command::Install { prefix, binary } => install::run(&workspace, &binary.path(&workspace)?, &prefix),
         Command::Package { options, binary } => deb::run(&workspace, &binary.path(&workspace)?, &options),

@@ -8,6 +8,8 @@ use serde::Serialize;
 pub struct Comparison {
     /// The workload's label in the benchmark report.
     pub what: &'static str,
+    /// The kind of volume.
+    pub volume: String,
     pub unit: &'static str,
     /// Whether higher values are better.
     pub is_rate: bool,

@@ -4,17 +4,18 @@
 //! - `bench gluster-servers` compares both servers under the upstream client.
 //! - `bench gluster-memory` measures Lockstep's mount with a million files.
 //!
-//! Each deployment is fresh and has the tutorial's shape: four servers, replica 2. Deployments of the same
+//! Each deployment is fresh, and by default has the tutorial's shape: four servers, replica 2. Deployments of the same
 //! implementation differ by 50 % or more, so every round has one of each. Disks are in memory and links are
 //! unlimited unless `--limit-mbit` is given, so the results reflect CPU cost.
 
 mod deployment;
+mod layout;
 mod steps;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::Context;
-use interop::suites::gluster_servers::Implementation;
+use interop::suites::gluster_servers::{Implementation, version};
 use interop::uml::Segment;
 
 use crate::Effort;
@@ -22,6 +23,7 @@ use crate::comparison::Comparison;
 use crate::figure::{Figure, Goal};
 use crate::report::Report;
 use deployment::{Contender, Deployment};
+use layout::Layout;
 use steps::{Goals, Measure, STEPS};
 
 /// The memory use in MiB that an idle brick process should not exceed in the benchmark.
@@ -33,10 +35,22 @@ const ORIGINAL: Contender =
 const OURS: Contender =
     Contender::Volume { servers: Implementation::Lockstep, client: Implementation::Lockstep };
 
+/// What the GlusterFS benchmarks compare.
+#[derive(clap::Args)]
+pub struct Selection {
+    /// The kinds of volume, all of which are measured in each round
+    #[arg(long, value_name = "KINDS", value_delimiter = ',', default_value = "replicated")]
+    volumes: Vec<Layout>,
+    /// Compare with the GlusterFS packages that are unpacked here
+    #[arg(long, value_name = "DIR")]
+    gluster: Option<PathBuf>,
+}
+
 /// Benchmarks GlusterFS's servers against Lockstep's, using GlusterFS's own client for both.
-pub fn servers(effort: Effort) -> anyhow::Result<Report> {
+pub fn servers(effort: Effort, selection: &Selection) -> anyhow::Result<Report> {
     run(
         effort,
+        selection,
         vec![
             ORIGINAL,
             Contender::Volume { servers: Implementation::Lockstep, client: Implementation::GlusterFs },
@@ -47,15 +61,16 @@ pub fn servers(effort: Effort) -> anyhow::Result<Report> {
 
 /// Benchmarks GlusterFS's client and servers against Lockstep's client and servers, with a local disk and
 /// FUSE's own overhead as baselines.
-pub fn whole(effort: Effort) -> anyhow::Result<Report> {
-    run(effort, vec![Contender::Disk, Contender::Floor, ORIGINAL, OURS], true)
+pub fn whole(effort: Effort, selection: &Selection) -> anyhow::Result<Report> {
+    run(effort, selection, vec![Contender::Disk, Contender::Floor, ORIGINAL, OURS], true)
 }
 
 /// Measures the memory of Lockstep's mount while it creates and then lists a million empty files.
 pub fn memory(effort: Effort) -> anyhow::Result<Report> {
     const PARTS: usize = 10;
     let _segment = enter()?;
-    let deployment = Deployment::start(OURS, "mount -t tmpfs -o nr_inodes=0 bricks /srv")?;
+    let deployment =
+        Deployment::start(OURS, Layout::Replicated, "mount -t tmpfs -o nr_inodes=0 bricks /srv")?;
     let thousands = if effort.rounds > 1 { 100 } else { 1 };
     let resident =
         |what| anyhow::Ok(Figure::once(what, deployment.client_mib()?, "MiB", Some(Goal::AtMost(MOUNT_MIB))));
@@ -78,9 +93,22 @@ fn enter() -> anyhow::Result<Segment> {
     Ok(segment)
 }
 
-fn run(effort: Effort, mut contenders: Vec<Contender>, with_client: bool) -> anyhow::Result<Report> {
-    let _segment = enter()?;
-    let mut beside = rows(|goals| if with_client { goals.client } else { goals.servers });
+fn run(
+    effort: Effort,
+    selection: &Selection,
+    contenders: Vec<Contender>,
+    with_client: bool,
+) -> anyhow::Result<Report> {
+    let segment: Segment = enter()?;
+    selection.gluster.iter().try_for_each(|packages| version::replace(&segment, packages))?;
+    let mut tables: Vec<Vec<Comparison>> =
+        selection.volumes.iter().map(|it| rows(*it, with_client)).collect();
+    // The baselines do not depend on the kind of volume.
+    let is_measured = |(table, contender): &(usize, Contender)| {
+        *table == 0 || matches!(contender, Contender::Volume { .. })
+    };
+    let all = (0..tables.len()).flat_map(|table| contenders.iter().map(move |contender| (table, *contender)));
+    let mut deployments: Vec<(usize, Contender)> = all.filter(is_measured).collect();
     let mut resident = Figure {
         what: "an idle brick of ours in memory".into(),
         unit: "MiB",
@@ -88,13 +116,18 @@ fn run(effort: Effort, mut contenders: Vec<Contender>, with_client: bool) -> any
         values: Vec::new(),
     };
     for round in 1..=effort.rounds {
-        for contender in &contenders {
-            let deployment = Deployment::start(*contender, "")?;
+        for (table, contender) in &deployments {
+            let deployment = Deployment::start(*contender, selection.volumes[*table], "")?;
             if matches!(contender, Contender::Volume { servers: Implementation::Lockstep, .. }) {
                 resident.values.push(deployment.resident_mib()?);
             }
-            for (row, value) in beside.iter_mut().zip(deployment.measure(effort, with_client)?) {
-                eprintln!("round {round} {contender:?}: {} {value:.3} {}", row.what.trim(), row.unit);
+            for (row, value) in tables[*table].iter_mut().zip(deployment.measure(effort, with_client)?) {
+                eprintln!(
+                    "round {round} {contender:?}, {}: {} {value:.3} {}",
+                    row.volume,
+                    row.what.trim(),
+                    row.unit
+                );
                 let column = match contender {
                     Contender::Disk => &mut row.disk,
                     Contender::Floor => &mut row.floor,
@@ -105,19 +138,29 @@ fn run(effort: Effort, mut contenders: Vec<Contender>, with_client: bool) -> any
             }
         }
         // Alternate the order, because later contenders benefit from a warm machine.
-        contenders.reverse();
+        deployments.reverse();
     }
-    Ok(Report { beside, figures: vec![resident], ..Report::new(effort.seconds) })
+    Ok(Report { beside: tables.concat(), figures: vec![resident], ..Report::new(effort.seconds) })
 }
 
-/// Creates the rows of the GlusterFS benchmark's comparison table, without results. `goal` selects which of a
-/// workload's target ratios applies.
-fn rows(goal: impl Fn(&Goals) -> f64) -> Vec<Comparison> {
+/// Creates the rows of the comparison table for one kind of volume, without results.
+fn rows(layout: Layout, with_client: bool) -> Vec<Comparison> {
+    let goal = |what: &str, goals: &Goals| match layout {
+        Layout::Replicated if with_client => goals.client,
+        Layout::Replicated => goals.servers,
+        Layout::Dispersed
+            if with_client && ["sequential write, 1 MiB", "sequential read, cold"].contains(&what) =>
+        {
+            1.5
+        }
+        _ => 1.0,
+    };
     let row = |what, unit, is_rate, goals: &Goals| Comparison {
         what,
         unit,
         is_rate,
-        goal: goal(goals),
+        volume: format!("{layout:?}").to_lowercase(),
+        goal: goal(what, goals),
         ..Comparison::default()
     };
     let of_client = STEPS.iter().map(|step| match step.measure {

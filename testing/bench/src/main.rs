@@ -60,9 +60,9 @@ enum Benchmark {
     /// Compare DRBD with the kernel's, in User Mode Linux
     Uml,
     /// Compare the GlusterFS client and servers with upstream's, a local disk and FUSE's overhead
-    Gluster,
+    Gluster(gluster::Selection),
     /// Compare the GlusterFS servers with upstream's, under the upstream client
-    GlusterServers,
+    GlusterServers(gluster::Selection),
     /// Measure the GlusterFS mount's memory with a million files
     GlusterMemory,
     /// Measure server boot time, and compare the lab's store with plain loop devices
@@ -105,17 +105,19 @@ fn main() -> ExitCode {
     let cli = Cli::parse();
     let (seconds, rounds) = if cli.quick { (1, 1) } else { (4, 3) };
     let effort = Effort { seconds, rounds, limit_mbit: cli.limit_mbit };
-    let (name, run) = match &cli.what {
-        Benchmark::Drbd => ("drbd", drbd::run as fn(Effort) -> anyhow::Result<Report>),
-        Benchmark::Uml => ("uml", uml::run as _),
-        Benchmark::Gluster => ("gluster", gluster::whole as _),
-        Benchmark::GlusterServers => ("gluster-servers", gluster::servers as _),
-        Benchmark::GlusterMemory => ("gluster-memory", gluster::memory as _),
-        Benchmark::Lab => ("lab", store::run as _),
-        Benchmark::Gfs2 => ("gfs2", gfs2::run as _),
-        Benchmark::Gfs2Shared => ("gfs2-shared", gfs2_shared::run as _),
-        Benchmark::Cluster => ("cluster", cluster::run as _),
-        Benchmark::Scheduler => ("scheduler", scheduler::run as _),
+    let (name, run): (&str, &dyn Fn(Effort) -> anyhow::Result<Report>) = match &cli.what {
+        Benchmark::Drbd => ("drbd", &drbd::run),
+        Benchmark::Uml => ("uml", &uml::run),
+        Benchmark::Gluster(selection) => ("gluster", &|effort| gluster::whole(effort, selection)),
+        Benchmark::GlusterServers(selection) => {
+            ("gluster-servers", &|effort| gluster::servers(effort, selection))
+        }
+        Benchmark::GlusterMemory => ("gluster-memory", &gluster::memory),
+        Benchmark::Lab => ("lab", &store::run),
+        Benchmark::Gfs2 => ("gfs2", &gfs2::run),
+        Benchmark::Gfs2Shared => ("gfs2-shared", &gfs2_shared::run),
+        Benchmark::Cluster => ("cluster", &cluster::run),
+        Benchmark::Scheduler => ("scheduler", &scheduler::run),
         Benchmark::Floor { directory } => return exit_code("floor", gfs2::serve_floor(directory)),
         Benchmark::Files { directory, tree, directories, large_mib } => {
             let amount = gfs2::Scale {

@@ -132,11 +132,9 @@ impl Report {
                 }
             }
         }
-        if !self.beside.is_empty() {
-            println!("{HEADER}");
-        }
-        for row in &self.beside {
-            println!("{row}");
+        for table in self.beside.chunk_by(|a, b| a.volume == b.volume) {
+            println!("{}\n{HEADER}", table[0].volume);
+            table.iter().for_each(|row| println!("{row}"));
         }
         for race in &self.races {
             println!("{race}");

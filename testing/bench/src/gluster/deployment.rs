@@ -4,13 +4,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use interop::suites::gluster_servers::{Implementation, Pool};
+use tempfile::TempDir;
 
+use super::layout::Layout;
 use super::steps::{COLD, Measure, STEPS, Step};
 use crate::Effort;
 use crate::fio::{self, Target};
-
-/// The number of brick servers in the GlusterFS benchmark, the same as in docs/tutorial.md.
-const SERVERS: usize = 4;
 
 const HEAL_TIME_MAX: Duration = Duration::from_secs(150);
 
@@ -28,23 +27,26 @@ pub enum Contender {
     Disk,
     /// An in-memory FUSE file system, as a baseline that shows the cost of FUSE alone.
     Floor,
-    /// A GlusterFS volume on four servers, with the given server and client implementations.
+    /// A GlusterFS volume with the given server and client implementations.
     Volume { servers: Implementation, client: Implementation },
 }
 
 pub struct Deployment {
     pool: Pool,
     contender: Contender,
+    layout: Layout,
+    /// The files that the volume's options name.
+    _files: TempDir,
 }
 
 impl Deployment {
     /// Sets up and mounts one of the file systems that the GlusterFS benchmark compares. `at_servers` is a
     /// script that runs on each server before its brick is created below /srv.
-    pub fn start(contender: Contender, at_servers: &str) -> anyhow::Result<Self> {
+    pub fn start(contender: Contender, layout: Layout, at_servers: &str) -> anyhow::Result<Self> {
         let local = |mount: &str| {
             let pool = Pool::start(&[])?;
             pool.run_at_client(&format!("set -e; mkdir /mnt/webData; {mount}"))?;
-            Ok(Self { pool, contender })
+            Ok(Self { pool, contender, layout, _files: tempfile::tempdir()? })
         };
         let (servers, client) = match contender {
             Contender::Disk => {
@@ -60,14 +62,25 @@ impl Deployment {
             }
             Contender::Volume { servers, client } => (servers, client),
         };
-        let pool = Pool::joined(&[servers; SERVERS])?;
-        (0..SERVERS).try_for_each(|server| pool.run(server, at_servers).map(drop))?;
+        let pool = Pool::joined(&vec![servers; layout.servers()])?;
+        (0..layout.servers()).try_for_each(|server| pool.run(server, at_servers).map(drop))?;
         let bricks: Vec<String> =
-            (0..SERVERS).map(|server| format!("gluster-{server:02}-servers:/srv/brick")).collect();
-        pool.run(0, &format!("gluster --mode=script volume create webData replica 2 {}", bricks.join(" ")))?;
+            (0..layout.servers()).map(|server| format!("gluster-{server:02}-servers:/srv/brick")).collect();
+        pool.run(
+            0,
+            &format!(
+                "gluster --mode=script volume create webData {} {}",
+                layout.geometry(),
+                bricks.join(" ")
+            ),
+        )?;
+        let files: TempDir = tempfile::tempdir()?;
+        for option in layout.options(files.path())? {
+            pool.run(0, &format!("gluster --mode=script volume set webData {option}"))?;
+        }
         pool.run(0, "gluster volume start webData")?;
         pool.mount("webData", client)?;
-        Ok(Self { pool, contender })
+        Ok(Self { pool, contender, layout, _files: files })
     }
 
     /// Runs the GlusterFS benchmark's workloads and returns one result for each. For a GlusterFS volume,
@@ -163,7 +176,7 @@ impl Deployment {
 
     /// Returns the average resident memory of a brick.
     pub fn resident_mib(&self) -> anyhow::Result<f64> {
-        Ok(self.sum(RESIDENT_KIB)? / 1024.0 / SERVERS as f64)
+        Ok(self.sum(RESIDENT_KIB)? / 1024.0 / self.layout.servers() as f64)
     }
 
     /// Returns the resident memory of the mount's processes.
@@ -174,7 +187,9 @@ impl Deployment {
     /// Runs the shell command `command` for each brick process of the benchmarked volume, and sums the
     /// numbers that it prints.
     fn sum(&self, command: &str) -> anyhow::Result<f64> {
-        (0..SERVERS).map(|server| total(&self.pool.run(server, &for_each(BRICKS, command))?)).sum()
+        (0..self.layout.servers())
+            .map(|server| total(&self.pool.run(server, &for_each(BRICKS, command))?))
+            .sum()
     }
 
     fn sum_at_client(&self, command: &str) -> anyhow::Result<f64> {
