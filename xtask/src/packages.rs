@@ -128,6 +128,7 @@ pub const NEEDS: &[Need] = &[
             "e2fsprogs",
             "fio",
             "iproute2",
+            "openssl",
             "util-linux",
         ],
         includes: &["build"],

@@ -24,6 +24,9 @@ pub const INTEROP: &[(&str, &str)] = &[
     ("nbd", "interop-nbd"),
     ("gluster-servers", "interop-gluster-servers"),
     ("gluster-client", "interop-gluster-servers"),
+    ("gluster-disperse", "interop-gluster-servers"),
+    ("gluster-gfapi", "gluster"),
+    ("gluster-tls", "gluster"),
     ("gluster-tests", "interop-gluster-tests"),
     ("locks", "interop-locks"),
     ("cluster", "interop-cluster"),
@@ -51,7 +54,7 @@ pub struct InteropOptions {
     /// GlusterFS's source tree, for `gluster-tests`
     #[arg(long, value_name = "DIR")]
     source: Option<PathBuf>,
-    /// For `gluster-client` and `gluster-servers`: test against the GlusterFS packages that are unpacked here
+    /// For the `gluster-` suites: test against the GlusterFS packages that are unpacked here
     #[arg(long, value_name = "DIR")]
     gluster: Option<PathBuf>,
     /// For the suite `release`: upgrade from this lockstep executable, instead of building each release

@@ -8,6 +8,8 @@ mod gfs2_kernels;
 pub mod gfs2_shared;
 mod gfs2_tools;
 mod gluster_client;
+mod gluster_disperse;
+mod gluster_gfapi;
 pub mod gluster_servers;
 mod gluster_tests;
 mod gluster_tls;
@@ -50,6 +52,16 @@ pub const SUITES: &[Suite] = &[
         name: "gluster-client",
         against: "the GlusterFS 10.3 client, compared with Lockstep's on the servers of both",
         run: gluster_client::run,
+    },
+    Suite {
+        name: "gluster-disperse",
+        against: "GlusterFS's fragments, client, healer and servers on dispersed volumes",
+        run: gluster_disperse::run,
+    },
+    Suite {
+        name: "gluster-gfapi",
+        against: "fio, qemu-img and Samba, which use libgfapi, on Lockstep's servers and on GlusterFS's",
+        run: gluster_gfapi::run,
     },
     Suite {
         name: "gluster-tls",

@@ -21,6 +21,8 @@ const DEFAULT_INTEROP: &[(&str, &str)] = &[
     ("gfs2-shared", "power-cut"),
     ("gluster-servers", "ours-and-the-originals"),
     ("gluster-client", "both-clients-at-once"),
+    ("gluster-disperse", "fragments-2+1-on-theirs"),
+    ("gluster-tls", "both-clients-on-our-servers"),
     ("locks", ""),
     ("cluster", "cables-pulled"),
     ("scheduler", ""),

@@ -1,0 +1,92 @@
+//! Tests dispersed volumes against GlusterFS: its fragments, its client, its healer and its servers.
+//!
+//! Each case is a script in `gluster_disperse/` that uses the functions of `stage.sh`, and checks its own
+//! outcome against a tree on a local file system. Both clients mount the volume at once.
+
+use std::time::Duration;
+
+use anyhow::ensure;
+use tempfile::TempDir;
+
+use super::gluster_servers::cases::Volumes;
+use super::gluster_servers::{GlusterContext, Implementation, Pool, run_all, scenario};
+use crate::lockstep;
+use crate::scenario::{Scenario, Selection};
+use crate::subprocess::Finished;
+use Implementation::{GlusterFs, Lockstep};
+
+/// The time limit for one script, generous enough for a busy machine.
+const SCRIPT_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// Builds two scenarios for each script and geometry: on our servers, and on GlusterFS's.
+macro_rules! stories {
+    ($($name:literal $data:literal + $redundancy:literal $is_quick:literal,)*) => {
+        &[$(
+            scenario(concat!($name, "-", $data, "+", $redundancy, "-on-ours"), $is_quick, |_| {
+                play(include_str!(concat!("gluster_disperse/", $name, ".sh")), Lockstep, ($data, $redundancy))
+            }),
+            scenario(concat!($name, "-", $data, "+", $redundancy, "-on-theirs"), $is_quick, |_| {
+                play(include_str!(concat!("gluster_disperse/", $name, ".sh")), GlusterFs, ($data, $redundancy))
+            }),
+        )*]
+    };
+}
+
+const SCENARIOS: &[Scenario<GlusterContext>] = stories![
+    "fragments" 2 + 1 true,
+    "fragments" 4 + 2 false,
+    "fragments" 8 + 3 false,
+    "both-clients" 4 + 2 true,
+    "heal" 2 + 1 true,
+    "heal" 4 + 2 false,
+    "heal" 8 + 3 false,
+    "heal-under-load" 4 + 2 false,
+    "replace-brick" 4 + 2 false,
+    "rebalance" 2 + 1 false,
+    "damage" 2 + 1 false,
+    "damage" 4 + 2 false,
+    "killed-client" 2 + 1 false,
+    "killed-client" 4 + 2 false,
+    "full-bricks" 4 + 2 false,
+    "open-files" 2 + 1 false,
+    "shards" 4 + 2 false,
+    "posix" 4 + 2 false,
+];
+
+macro_rules! cases {
+    ($($name:literal)*) => { &[$(($name, include_str!(concat!("gluster_servers/cases/", $name, ".sh")))),*] };
+}
+
+/// The scripts that `posix.sh` runs, by name.
+const CASES: &[(&str, &str)] = cases![
+    "create" "rename" "hard-links" "symlinks" "unlink" "directory-in-use" "modes" "modes-of-a-user" "owners" "times"
+    "xattrs" "append" "sparse" "truncate" "fallocate" "read-write" "open-flags" "direct-io" "mapped" "many-entries"
+    "special-files" "record-locks" "waiting-locks" "races" "too-large" "interrupted" "pjdfstest" "fsx"
+];
+
+/// Runs the selected scenarios of the `gluster-disperse` suite.
+pub fn run(selection: &Selection) -> anyhow::Result<bool> {
+    run_all(SCENARIOS.iter().collect(), selection, Volumes::of_clients)
+}
+
+fn play(script: &str, servers: Implementation, (data, redundancy): (u32, u32)) -> anyhow::Result<()> {
+    let directory: TempDir = tempfile::tempdir()?;
+    let story: String = [include_str!("gluster_disperse/stage.sh"), script].concat();
+    std::fs::write(directory.path().join("story.sh"), story)?;
+    std::fs::write(directory.path().join("change.py"), include_str!("gluster_disperse/change.py"))?;
+    std::fs::write(directory.path().join("records.py"), include_str!("gluster_disperse/records.py"))?;
+    for (name, case) in CASES {
+        std::fs::write(directory.path().join(format!("case-{name}.sh")), case)?;
+    }
+    let servers_word: &str = if servers == Lockstep { "ours" } else { "theirs" };
+    let line: String = format!(
+        "bash {}/story.sh {} {servers_word} {data} {redundancy}",
+        directory.path().display(),
+        lockstep::path().display()
+    );
+    let Finished { status, stdout, stderr } =
+        Pool::start(&[servers])?.finish_within(0, &line, SCRIPT_TIMEOUT)?;
+    ensure!(status == Some(0), "status {status:?}\n{stdout}{stderr}");
+    stdout.lines().for_each(|line| println!("    {line}"));
+    Ok(())
+}

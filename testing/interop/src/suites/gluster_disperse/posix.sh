@@ -1,0 +1,14 @@
+# The file system cases print nothing with our client that they print neither with GlusterFS's nor on a local disk.
+create performance.write-behind off
+attach ours theirs
+mkdir /srv/local
+for case in "$here"/case-*.sh; do
+    name=$(basename $case .sh)
+    for place in /mnt/ours /mnt/theirs /srv/local; do
+        mkdir $place/$name-${place##*/}
+        env -C $place/$name-${place##*/} LC_ALL=C.UTF-8 bash -c ". $case; echo status \$?" &>/mnt/${place##*/}.out
+    done
+    if grep 'command not found' /mnt/ours.out; then false; fi
+    if grep -avxF -f /mnt/theirs.out -f /mnt/local.out /mnt/ours.out; then echo "in $name"; false; fi
+done
+await is_healed

@@ -1,0 +1,17 @@
+# Sharding works on top of dispersal, for both clients and through a heal.
+create features.shard on features.shard-block-size 4MB
+attach ours theirs
+head -c 9000001 /dev/urandom >/mnt/model/ours
+cp /mnt/model/ours /mnt/model/theirs
+for client in ours theirs; do cp /mnt/model/$client /mnt/$client/$client; done
+[ $(ls /srv/b0/.shard | wc -l) = 4 ]
+detach theirs
+lose 0
+for where in ours model; do
+    seq 400000 | dd of=/mnt/$where/theirs bs=70001 seek=50 conv=notrunc iflag=fullblock status=none
+    truncate -s 5000001 /mnt/$where/ours
+done
+revive
+detach ours
+heal ours
+matches_without "$last"
