@@ -20,37 +20,37 @@ const SCRIPT_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Builds two scenarios for each script and geometry: on our servers, and on GlusterFS's.
 macro_rules! stories {
-    ($($name:literal $data:literal + $redundancy:literal $is_quick:literal,)*) => {
+    ($(($name:literal, $script:literal, $data:literal + $redundancy:literal, $is_quick:literal),)*) => {
         &[$(
-            scenario(concat!($name, "-", $data, "+", $redundancy, "-on-ours"), $is_quick, |_| {
-                play(include_str!(concat!("gluster_disperse/", $name, ".sh")), Lockstep, ($data, $redundancy))
+            scenario(concat!($name, "-on-ours"), $is_quick, |_| {
+                play(include_str!(concat!("gluster_disperse/", $script, ".sh")), Lockstep, ($data, $redundancy))
             }),
-            scenario(concat!($name, "-", $data, "+", $redundancy, "-on-theirs"), $is_quick, |_| {
-                play(include_str!(concat!("gluster_disperse/", $name, ".sh")), GlusterFs, ($data, $redundancy))
+            scenario(concat!($name, "-on-theirs"), $is_quick, |_| {
+                play(include_str!(concat!("gluster_disperse/", $script, ".sh")), GlusterFs, ($data, $redundancy))
             }),
         )*]
     };
 }
 
 const SCENARIOS: &[Scenario<GlusterContext>] = stories![
-    "fragments" 2 + 1 true,
-    "fragments" 4 + 2 false,
-    "fragments" 8 + 3 false,
-    "both-clients" 4 + 2 true,
-    "heal" 2 + 1 true,
-    "heal" 4 + 2 false,
-    "heal" 8 + 3 false,
-    "heal-under-load" 4 + 2 false,
-    "replace-brick" 4 + 2 false,
-    "rebalance" 2 + 1 false,
-    "damage" 2 + 1 false,
-    "damage" 4 + 2 false,
-    "killed-client" 2 + 1 false,
-    "killed-client" 4 + 2 false,
-    "full-bricks" 4 + 2 false,
-    "open-files" 2 + 1 false,
-    "shards" 4 + 2 false,
-    "posix" 4 + 2 false,
+    ("fragments-2+1", "fragments", 2 + 1, true),
+    ("fragments-4+2", "fragments", 4 + 2, false),
+    ("fragments-8+3", "fragments", 8 + 3, false),
+    ("both-clients-4+2", "both-clients", 4 + 2, true),
+    ("heal-2+1", "heal", 2 + 1, true),
+    ("heal-4+2", "heal", 4 + 2, false),
+    ("heal-8+3", "heal", 8 + 3, false),
+    ("heal-under-load-4+2", "heal-under-load", 4 + 2, false),
+    ("replace-brick-4+2", "replace-brick", 4 + 2, false),
+    ("rebalance-2+1", "rebalance", 2 + 1, false),
+    ("damage-2+1", "damage", 2 + 1, false),
+    ("damage-4+2", "damage", 4 + 2, false),
+    ("killed-client-2+1", "killed-client", 2 + 1, false),
+    ("killed-client-4+2", "killed-client", 4 + 2, false),
+    ("full-bricks-4+2", "full-bricks", 4 + 2, false),
+    ("open-files-2+1", "open-files", 2 + 1, false),
+    ("shards-4+2", "shards", 4 + 2, false),
+    ("posix-4+2", "posix", 4 + 2, false),
 ];
 
 macro_rules! cases {

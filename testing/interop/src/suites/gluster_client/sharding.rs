@@ -24,31 +24,31 @@ const CHECKS: &str = concat!(
     include_str!("sharding/files.py"),
     include_str!("sharding/clients.py"),
     include_str!("sharding/images.py"),
-    "globals()[sys.argv[1].replace('-', '_')]()"
+    "globals()[sys.argv[1].removeprefix('sharded-').replace('-', '_')]()"
 );
 
 macro_rules! checks {
-    ($($name:literal $is_quick:literal,)*) => {
+    ($(($name:literal, $is_quick:literal),)*) => {
         &[
             Scenario { name: "sharded-posix-cases", quick: false, needs: NEEDS, run: |_| posix_cases(GlusterFs) },
             Scenario { name: "sharded-posix-cases-on-ours", quick: false, needs: NEEDS, run: |_| posix_cases(Lockstep) },
         $(
-            Scenario { name: concat!("sharded-", $name), quick: false, needs: NEEDS, run: |_| check(GlusterFs, $name) },
-            Scenario { name: concat!("sharded-", $name, "-on-ours"), quick: $is_quick, needs: NEEDS, run: |_| check(Lockstep, $name) },
+            Scenario { name: $name, quick: false, needs: NEEDS, run: |_| check(GlusterFs, $name) },
+            Scenario { name: concat!($name, "-on-ours"), quick: $is_quick, needs: NEEDS, run: |_| check(Lockstep, $name) },
         )*]
     };
 }
 
 pub const SCENARIOS: &[Scenario<GlusterContext>] = checks![
-    "same-bricks" true,
-    "random-operations" false,
-    "deletion" false,
-    "damage" false,
-    "writers-at-once" false,
-    "page-caches" false,
-    "switched-on" false,
-    "daemon-killed" false,
-    "qcow2-image" false,
+    ("sharded-same-bricks", true),
+    ("sharded-random-operations", false),
+    ("sharded-deletion", false),
+    ("sharded-damage", false),
+    ("sharded-writers-at-once", false),
+    ("sharded-page-caches", false),
+    ("sharded-switched-on", false),
+    ("sharded-daemon-killed", false),
+    ("sharded-qcow2-image", false),
 ];
 
 fn check(servers: Implementation, name: &str) -> anyhow::Result<()> {
