@@ -55,10 +55,11 @@ impl Health {
             let is_behind = |it: &Fragment| {
                 it.has_version && version::next(bricks, it.version[counter], members) == stepped
             };
-            Some((
-                stepped,
-                group.union(self.select(is_behind).intersection(members).intersection(candidates)),
-            ))
+            let behind: BrickSet = self.select(is_behind).intersection(members).intersection(candidates);
+            // The members took the step from one version.
+            let origins: usize =
+                versions.iter().filter(|(_, it)| !it.intersection(behind).is_empty()).count();
+            (origins == 1).then(|| (stepped, group.union(behind)))
         };
         let mut choices = versions.iter().copied().chain(versions.iter().filter_map(complete_step));
         choices.find(|(_, group)| group.len() >= data_bricks)
@@ -216,6 +217,8 @@ mod tests {
         assert_eq!(verdict([file(stepped, 10, 1, 1), file(5, 10, 1, 0), down()]), (10, vec![0, 1]));
         assert_eq!(verdict([file(stepped, 10, 1, 1), down(), file(5, 10, 1, 0)]), (0, vec![]));
         assert_eq!(verdict([file(6, 10, 1, 1), file(5, 10, 1, 0), down()]), (0, vec![]));
+        let by_all = version::next(3, 5, BrickSet::first(3));
+        assert_eq!(verdict([file(by_all, 10, 1, 1), file(5, 10, 1, 0), file(7, 10, 1, 0)]), (0, vec![]));
     }
 
     #[test]
