@@ -57,9 +57,15 @@ impl DisperseSet {
         self.send(&self.snapshot(), bricks, &Caller { pid: HEALER_PID, ..Caller::default() }, request).await
     }
 
-    /// Puts an inode into the indices of `bricks`.
-    pub(super) async fn request_heal(&self, gfid: Gfid, bricks: BrickSet) -> Result<(), Errno> {
-        self.add_dirty(gfid, bricks, |_| [1; 2]).await.require(1).map(drop)
+    /// Puts an inode into the indices of `bricks`. Upstream's healer never clears the data mark of an inode
+    /// that is neither a file nor a directory, so `has_data` must be false for those.
+    pub(super) async fn request_heal(
+        &self,
+        gfid: Gfid,
+        bricks: BrickSet,
+        has_data: bool,
+    ) -> Result<(), Errno> {
+        self.add_dirty(gfid, bricks, |_| [has_data.into(), 1]).await.require(1).map(drop)
     }
 
     /// Joins a transaction that has changed nothing, so that its findings are the bricks' present state.

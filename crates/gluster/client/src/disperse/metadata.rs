@@ -292,7 +292,25 @@ impl DisperseSet {
         brick: usize,
         like: &Iatt,
     ) -> Result<(), Errno> {
+        // SETATTR changes `trusted.glusterfs.mdata`, but does not create it. Upstream's client would create it
+        // at its next lookup, with the time of the heal.
+        if let Some(times) = self.stored_times(transaction).await {
+            let create =
+                |target: &Target, number| target.set_xattr(number, brick::MDATA.as_bytes(), times.clone());
+            self.heal_brick(transaction, brick, create).await?;
+        }
         self.set_attributes(transaction, brick, like, SET_TIMES).await
+    }
+
+    /// The value of `trusted.glusterfs.mdata` on a brick with good metadata. Only a healer can read it.
+    async fn stored_times(&self, transaction: &Transaction) -> Option<Value<'static>> {
+        let (gfid, sources): (Gfid, BrickSet) = (transaction.gfid(), transaction.found().sources(METADATA));
+        let caller = Caller { pid: HEALER_PID, ..Caller::default() };
+        let list = |_| Request::GetXattr(GetXattr { gfid, ..GetXattr::default() });
+        let answers: Answers = self.send(transaction.connected(), sources, &caller, list).await;
+        answers.decoded::<Reply<'_, Values<'_>>>().iter().find_map(|(_, reply)| {
+            Some(Value::Binary(reply.body.values.get(brick::MDATA)?.as_bytes()?.to_vec().into()))
+        })
     }
 
     /// Changes one brick's metadata from `own` to `wanted`. The timestamps come last, so that an interrupted

@@ -178,17 +178,19 @@ impl SinkEntry<'_> {
             .next()
             .filter(|_| inode.absent().contains(self.brick))
             .ok_or(Errno::AGAIN)?;
-        self.set.request_heal(gfid, inode.present()).await?;
+        let has_data: bool = matches!(kind(mode), FILE | DIRECTORY);
+        self.set.request_heal(gfid, inode.present(), has_data).await?;
         let latest = |counter: usize| {
             let versions =
                 inode.fragments(inode.present()).map(|(_, it)| it.version[counter] & !version::HEALING);
             versions.max().unwrap_or_default()
         };
+        let data_version: u64 = if has_data { version::outdated(latest(DATA)) } else { latest(DATA) };
         let mut xdata: Dict<'_> = Dict::from_iter([(&b"gfid-req"[..], Value::Gfid(gfid))]);
         self.set.add_initial_state(
             &mut xdata,
             kind(mode) == FILE,
-            [DATA, METADATA].map(latest).map(version::outdated),
+            [data_version, version::outdated(latest(METADATA))],
         );
         self.change(match kind(mode) {
             DIRECTORY => Request::MkDir(MkDir { parent, mode, name, xdata, ..MkDir::default() }),

@@ -45,7 +45,7 @@ impl DisperseSet {
 
     /// Makes the healers fill a new or replaced brick, by putting the root into the other bricks' indices.
     pub async fn mark_empty(&self, empty: usize) -> Result<(), Errno> {
-        self.request_heal(ROOT, self.all().difference(BrickSet::one(empty))).await
+        self.request_heal(ROOT, self.all().difference(BrickSet::one(empty)), true).await
     }
 
     async fn heal_and_count(self: &Arc<Self>, gfid: Gfid, compares_entries: bool) -> Result<Outcome, Errno> {
