@@ -2,6 +2,7 @@
 
 import os
 import random
+import stat
 import subprocess
 import sys
 
@@ -18,11 +19,20 @@ def write(path: str, offset: int, data: bytes, flags: int) -> None:
     os.close(fd)
 
 
-def step(rng: random.Random) -> None:
-    tree = sorted((top, sorted(names)) for top, _, names in os.walk("."))
-    directories = [top for top, _ in tree]
-    names = [f"{top}/{name}" for top, names in tree for name in names]
-    files = [name for name in names if os.path.isfile(name) and not os.path.islink(name)]
+def fail(error: OSError) -> None:
+    raise error
+
+
+def survey() -> tuple[list[str], list[str], dict[str, int]]:
+    """The directories, the other names, and the sizes of the regular files."""
+    tree = sorted((top, sorted(names)) for top, _, names in os.walk(".", onerror=fail))
+    names = {f"{top}/{name}": os.lstat(f"{top}/{name}") for top, names in tree for name in names}
+    sizes = {name: status.st_size for name, status in names.items() if stat.S_ISREG(status.st_mode)}
+    return [top for top, _ in tree], list(names), sizes
+
+
+def step(rng: random.Random, directories: list[str], names: list[str], sizes: dict[str, int]) -> None:
+    files = list(sizes)
     new = f"{rng.choice(directories)}/{rng.getrandbits(32):x}"
     file = rng.choice(files) if files else None
     action = rng.choice(
@@ -41,7 +51,7 @@ def step(rng: random.Random) -> None:
     elif action == "punch":
         # GlusterFS's client extends a file if the hole reaches into its last stripe.
         offset, length = sized(rng), sized(rng)
-        if offset + length + 8192 < os.path.getsize(file):
+        if offset + length + 8192 < sizes[file]:
             subprocess.run(["fallocate", "-p", "-o", str(offset), "-l", str(length), file], check=True)
     elif action == "chmod":
         os.chmod(rng.choice([file] + directories[1:]), rng.choice([0o700, 0o751, 0o777]))
@@ -67,8 +77,11 @@ def step(rng: random.Random) -> None:
         os.unlink(rng.choice(names))
 
 
-for directory in sys.argv[3:]:
-    os.chdir(directory)
-    rng = random.Random(sys.argv[1])
-    for _ in range(int(sys.argv[2])):
-        step(rng)
+generators = {directory: random.Random(sys.argv[1]) for directory in sys.argv[3:]}
+for number in range(int(sys.argv[2])):
+    found = []
+    for directory, rng in generators.items():
+        os.chdir(directory)
+        found.append(survey())
+        assert found[-1] == found[0], f"before step {number}: {found}"
+        step(rng, *found[-1])

@@ -9,6 +9,7 @@ for writer in ours theirs; do
         lose $first
         attach $writer
         change $writer tree $((seed++)) 40
+        prepare_for $maker $writer
         sleep 2
         detach $writer
         [ -n "$(pending)" ]
@@ -18,6 +19,10 @@ for writer in ours theirs; do
         detach ours theirs
         heal $maker
         [ -z "$(pending)" ]
+        # Without this xattr a brick reports the time of the heal as the ctime.
+        [ $maker = theirs ] || find /srv/b0/tree -print0 | xargs -0 getfattr -h -n trusted.glusterfs.mdata &>/dev/null
         matches_without "$last"
+        # GlusterFS's client stores missing timestamps when it reads, which leaves the absent bricks stale.
+        [ $maker = ours ] || heal $maker
     done
 done

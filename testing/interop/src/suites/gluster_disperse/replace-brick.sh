@@ -9,10 +9,12 @@ number=0
 for maker in ours theirs; do
     volume replace-brick v $host:/srv/b$number $host:/srv/b$((count + number)) commit force
     await are_online
+    mv /srv/b$number /srv/replaced$number
     # GlusterFS's healer would write the holes out.
     [ $maker = ours ] || rm /mnt/ours/sparse
     change ours tree $((number + 2)) 20
-    echo $maker | tee /dev/fd/4 >&3
+    prepare_for $maker ours
+    for fd in 3 4; do echo $maker >&$fd; done
     start_healer $maker
     await test -e /srv/b$((count + number))/open
     finish_healing $maker

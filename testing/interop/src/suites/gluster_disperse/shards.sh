@@ -5,6 +5,8 @@ head -c 9000001 /dev/urandom >/mnt/model/ours
 cp /mnt/model/ours /mnt/model/theirs
 for client in ours theirs; do cp /mnt/model/$client /mnt/$client/$client; done
 [ $(ls /srv/b0/.shard | wc -l) = 4 ]
+# GlusterFS stores the size of a shard only when its lock expires, and does not wait for that at an unmount.
+await is_healed
 detach theirs
 lose 0
 for where in ours model; do

@@ -123,6 +123,11 @@ is_healed() {
 # GlusterFS's daemon may need several crawls, and waits ten minutes between them.
 is_healed_when_nudged() { is_healed || { volume heal v; sleep 1; false; }; }
 
+# GlusterFS's healer marks a FIFO that it creates, and never clears the mark.
+prepare_for() { # HEALER CLIENT
+    if [ $1 = theirs ]; then find /mnt/$2 /mnt/model -type p -delete; fi
+}
+
 start_healer() { # HEALER
     if [ $1 = $servers ]; then
         volume heal v enable
@@ -130,21 +135,27 @@ start_healer() { # HEALER
         "$lockstep" glustershd -f /var/lib/glusterd/vols/v/trusted-v.tcp-fuse.vol -l /var/log/glusterfs/healer.log &
         healer=$!
     else
-        sed 's/option self-heal-daemon .*/option self-heal-daemon on\n option heal-timeout 1/' \
-            /var/lib/glusterd/vols/v/v-shd.vol >/mnt/healer.vol
+        sed 's/option self-heal-daemon .*/option self-heal-daemon on/' /var/lib/glusterd/vols/v/v-shd.vol >/mnt/healer.vol
         glusterfs -N -f /mnt/healer.vol -l /var/log/glusterfs/healer.log --process-name glustershd --client-pid=-6 &
         healer=$!
     fi
 }
+
+stop_healer() {
+    kill -9 $healer
+    while [ -e /proc/$healer/exe ]; do sleep 0.1; done
+}
+
+# Lockstep's glusterd cannot nudge GlusterFS's daemon, which crawls when it starts.
+is_healed_when_restarted() { sleep 4; is_healed || { stop_healer; start_healer theirs; false; }; }
 
 finish_healing() { # HEALER
     if [ $1 = $servers ]; then
         await is_healed_when_nudged
         volume heal v disable
     else
-        await is_healed
-        kill $healer
-        await test ! -e /proc/$healer/exe
+        if [ $1 = ours ]; then await is_healed; else await is_healed_when_restarted; fi
+        stop_healer
     fi
 }
 
