@@ -262,12 +262,13 @@ impl ShardedFile<'_> {
             let freed: u64 = self.sharding.remove_shards(self.inode.gfid, beyond).await?.unwrap_or_default();
             self.state.delay(Delayed { blocks: (freed as i64).wrapping_neg(), mtime: None });
         }
-        // A failed write can have left data beyond the size, in the block in which the file ends.
+        // A failed write can have left data beyond the size, in the block in which the file ends. It may
+        // have reached only a replica other than the one whose length is known.
         let is_cut: bool = match index {
-            0 => size < old.size || inspection.attributes.size > length,
+            0 => size <= old.size || inspection.attributes.size > length,
             _ if length == 0 || index >= old.shards().end => false,
             _ => {
-                size < old.size
+                size <= old.size
                     || self.lookup_shard(index).await?.is_some_and(|(_, found)| found.size > length)
             }
         };
