@@ -24,7 +24,7 @@ impl DisperseSet {
         if !transaction.found().behind().is_empty() {
             return self.catch_up(transaction).await.map(|()| false);
         }
-        // Operations then fail with the right error, and a healer can still mend the metadata.
+        // Operations then fail with the right error, and a healer can still repair the metadata.
         let Ok(good) = transaction.require(self.data_bricks()) else { return Ok(true) };
         let journal: Journal = transaction.contents().journal.clone();
         let mut verdicts: Vec<(Verdict, Fetched, bool)> = Vec::new();
@@ -49,9 +49,9 @@ impl DisperseSet {
         transaction.drop_bricks(transaction.found().healing());
         self.prepare(transaction, Change::Data).await?;
         for (verdict, fetched, is_new) in &verdicts {
-            let (mended, _) =
-                self.mend(transaction, verdict, &fetched.fragments(), fetched.require(0)?).await;
-            self.confirm(transaction, Change::Data, mended).await?;
+            let (rewritten, _) =
+                self.rewrite_fragments(transaction, verdict, &fetched.fragments(), fetched.require(0)?).await;
+            self.confirm(transaction, Change::Data, rewritten).await?;
             if *is_new {
                 let count: u64 = verdict.data.len() as u64 / self.stripe_bytes();
                 transaction.contents().journal.remove_torn(&(verdict.first..verdict.first + count));

@@ -122,7 +122,7 @@ impl DisperseSet {
 
     /// Makes the fragments on `bricks` fit a verdict, given what they have at `present`. Returns the bricks that
     /// fit now, and the number of bytes written.
-    pub(super) async fn mend(
+    pub(super) async fn rewrite_fragments(
         &self,
         transaction: &Transaction,
         verdict: &Verdict,
@@ -198,12 +198,12 @@ impl DisperseSet {
             self.prepare(transaction, Change::Data).await?;
             transaction.contents().journal.remove_torn(&stripes);
             self.record_torn(transaction, &verdict).await;
-            let (mended, _) = self.mend(transaction, &verdict, &fragments, wrong).await;
+            let (rewritten, _) = self.rewrite_fragments(transaction, &verdict, &fragments, wrong).await;
             transaction.contents().needs_flush = true;
             self.confirm(
                 transaction,
                 Change::Data,
-                read.difference(wrong).union(mended).union(transaction.found().healing()),
+                read.difference(wrong).union(rewritten).union(transaction.found().healing()),
             )
             .await?;
             self.store_journal(transaction).await?;
@@ -213,7 +213,8 @@ impl DisperseSet {
             let what: String = format!("the other bricks have outvoted the fragments on bricks {bricks:?}");
             self.report(transaction.gfid(), read, &what).await;
         }
-        let (sinks, copied_bytes): (BrickSet, u64) = self.mend(transaction, &verdict, &[], sinks).await;
+        let (sinks, copied_bytes): (BrickSet, u64) =
+            self.rewrite_fragments(transaction, &verdict, &[], sinks).await;
         Ok(Repaired { sinks, copied_bytes })
     }
 }
