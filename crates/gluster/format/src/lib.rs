@@ -16,6 +16,7 @@ pub mod lease;
 mod malformed;
 pub mod management;
 pub mod program;
+pub mod quota;
 pub mod record;
 pub mod rpc;
 pub mod statistics;
