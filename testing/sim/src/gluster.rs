@@ -5,11 +5,13 @@
 //! injected between and inside calls. Every result is checked against the `history` of acknowledged
 //! operations. Then the faults stop, and the volume is healed and verified (`final_checks`).
 
+mod blocks;
 #[cfg(test)]
 mod cases;
 mod disk;
 mod faults;
 mod final_checks;
+mod fragments;
 mod history;
 mod mount;
 mod replicas;

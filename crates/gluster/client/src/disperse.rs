@@ -12,6 +12,8 @@
 //! - Stripes are overwritten only with a journal entry, from which the next lock holder finishes or undoes an
 //!   interrupted write. Stripes that allow neither are recorded as torn, and cannot be read.
 //! - Overwritten data is flushed before the dirty mark is cleared.
+//! - Every change of a version is flushed, except a new inode's first one. A power cut therefore leaves the good
+//!   bricks at most one step apart.
 //! - A read takes one fragment more than it needs, if there is one, and returns only data that fits both.
 
 mod answers;
@@ -36,6 +38,7 @@ mod read;
 mod recovery;
 mod repair;
 mod resize;
+mod ruling;
 mod session;
 mod sink_entries;
 mod stripes;

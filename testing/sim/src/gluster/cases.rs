@@ -17,6 +17,7 @@
 //! | `until c3>b1 Fsync &` | running steps continue until such a call is served |
 //! | `within 9: kill c0` | faults at one of the next 9 calls that change a disk |
 
+mod dispersal;
 mod distribution;
 mod migrating_xattrs;
 mod replication;
@@ -26,6 +27,7 @@ use std::ops::Range;
 
 use gluster_client::{BrickPosition, Errno};
 
+use super::blocks::NUMBER_BYTES;
 use super::mount::Mount;
 use super::runner::{Runner, rebalance};
 use super::shape::{Phase, Replication, Shape};
@@ -50,6 +52,8 @@ fn volume(subvolumes: usize, replication: Replication) -> Shape {
         heals_early: false,
         shard_bytes: None,
         shards_late: false,
+        block_bytes: NUMBER_BYTES,
+        locks_eagerly: true,
         ..Shape::new(0)
     }
 }
@@ -61,7 +65,10 @@ fn check(shape: &Shape, script: &'static str) {
     let mut is_complete = false;
     for seed in 0..TIMINGS {
         let mut run = |is_traced| {
-            let shape = Shape { leasing: if seed % 2 == 0 { 0 } else { u64::MAX }, ..shape.clone() };
+            let shape = Shape {
+                leasing: if seed % 2 == 0 || shape.is_dispersed() { 0 } else { u64::MAX },
+                ..shape.clone()
+            };
             simulate(&SharedWorld::new(shape, seed, is_traced), |stage| {
                 is_complete |= stage.run_script(script)
             })
@@ -150,15 +157,12 @@ impl World {
                 self.history.written_back();
             }
             ["sync", brick] => self.servers[number(brick)].disk.write_back(),
-            ["mend"] => std::mem::take(&mut self.cuts)
-                .into_iter()
-                .for_each(|(client, brick)| self.connect(client, brick)),
+            ["mend"] => self.restore_connections(),
             ["cut", brick, ref only @ ..] => {
                 for client in
                     (0..self.links.len()).filter(|client| only.iter().all(|only| number(only) == *client))
                 {
-                    self.cuts.push((client, number(brick)));
-                    self.disconnect(client, number(brick));
+                    self.cut(client, number(brick));
                 }
             }
             ["kill", client] if client.starts_with('c') => self.kill_client(number(client)),
@@ -181,7 +185,8 @@ impl Mount {
             ["heal", brick, ref full @ ..] => {
                 let (brick, replicas) = (number(brick), self.world().shape.replicas());
                 let place = BrickPosition { subvolume: brick / replicas, replica: brick % replicas };
-                self.volume.heal(place, !full.is_empty()).await.map(drop)
+                let failures: u64 = self.volume.heal(place, !full.is_empty()).await?.failed;
+                if failures == 0 { Ok(()) } else { Err(Errno::AGAIN) }
             }
             ["List"] => self.list(&self.look_up_root().await?).await.map(drop),
             ["List", path] => {

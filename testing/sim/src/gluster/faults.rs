@@ -69,8 +69,9 @@ impl World {
     /// Whether a simulated name, block or attribute may show an outdated value, because a stale copy has
     /// outlived the good ones. A file that an interrupted rename was replacing may also regain a former name.
     pub fn may_come_back(&self, key: Key, value: Id) -> bool {
-        self.is_remnant(key.inode())
-            || matches!(key, Key::Name(..)) && self.is_remnant(value) && self.history.is_half_replaced(value)
+        let is_former_name = || self.is_remnant(value) && self.history.is_half_replaced(value);
+        self.shape.is_replicated()
+            && (self.is_remnant(key.inode()) || matches!(key, Key::Name(..)) && is_former_name())
     }
 
     /// Whether a simulated inode may have lost its only copy that no changelog blames, so that self-heal has
@@ -86,7 +87,7 @@ impl World {
     /// turn, because self-heal removes the old directory before it creates the new one.
     pub fn may_be_half_healed(&self, key: Key, view: View) -> bool {
         self.had_fault
-            && self.shape.replicas() > 1
+            && self.shape.is_replicated()
             && matches!(key, Key::Name(_, name) if DIRECTORIES.contains(&name))
             && self.history.possible(key, view).len() > 1
     }
@@ -100,6 +101,16 @@ impl World {
         } else {
             self.send(connection, TO_BRICK, Event::EndAtBrick(connection));
         }
+    }
+
+    /// Disconnects a client from a brick until [`Self::restore_connections`].
+    pub fn cut(&mut self, client: usize, brick: usize) {
+        self.cuts.push((client, brick));
+        self.disconnect(client, brick);
+    }
+
+    pub fn restore_connections(&mut self) {
+        std::mem::take(&mut self.cuts).into_iter().for_each(|(client, brick)| self.connect(client, brick));
     }
 
     pub fn kill_client(&mut self, client: usize) {

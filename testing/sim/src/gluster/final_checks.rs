@@ -4,18 +4,18 @@ use std::collections::BTreeMap;
 
 use gluster_client::{BrickPosition, Errno};
 
-use super::MS;
 use super::history::{Id, Key, NOTHING, View};
 use super::mount::{DIRECTORIES, FILES, Mount};
 use super::runner::{Runner, rebalance};
 use super::shape::{Phase, Rebalance};
+use super::{MS, S};
 
 /// The most crawls that self-heal may need. A directory is healed in one round, and its contents in the next.
 const ROUNDS_MAX: u32 = 8;
 
 impl Runner {
     pub fn check_at_rest(&mut self) {
-        self.heal_marked();
+        self.heal_marked(self.shape.bricks());
         self.heal_unmarked();
         let has_shrunk: bool = self.shape.rebalance.is_some()
             && self.finish_rebalance()
@@ -48,7 +48,14 @@ impl Runner {
             );
         }
         drop(world);
-        self.check_no_shard_leaked(self.shape.bricks() - usize::from(has_shrunk) * self.shape.replicas());
+        let bricks: usize = self.shape.bricks() - usize::from(has_shrunk) * self.shape.replicas();
+        if self.shape.is_dispersed() {
+            // Reading has marked the fragments that a power cut had left stale. The readers' locks time out first.
+            self.wait(2 * S);
+            self.heal_marked(bricks);
+            self.check_redundancy(&second);
+        }
+        self.check_no_shard_leaked(bricks);
     }
 
     /// Resumes the simulated rebalance, which must succeed. Any decommissioned subvolume is then removed, and
@@ -92,16 +99,18 @@ impl Runner {
 
     /// At the end of a simulation, runs index crawls until all changelogs are clean. The bricks' indices must
     /// lead to every inode that needs healing, and none may be in split-brain.
-    fn heal_marked(&mut self) {
+    fn heal_marked(&mut self, bricks: usize) {
         for round in 0.. {
             let mut is_clean = true;
-            for brick in 0..self.shape.bricks() {
+            for brick in 0..bricks {
                 let marked = self.world.lock().marked(brick);
                 if !marked.is_empty() {
                     let world = self.world.lock();
                     if round >= ROUNDS_MAX {
                         assert!(
-                            marked.iter().all(|inode| world.may_lack_source(*inode)),
+                            marked
+                                .iter()
+                                .all(|inode| world.may_lack_source(*inode) || world.may_stay_torn(*inode)),
                             "{marked:?} on b{brick} is never healed"
                         );
                         continue;
@@ -160,7 +169,7 @@ impl Runner {
             for subvolume in 0..self.shape.subvolumes {
                 self.crawl(self.shape.bricks_of(subvolume).start + round % self.shape.replicas(), true);
             }
-            self.heal_marked();
+            self.heal_marked(self.shape.bricks());
         }
     }
 }
@@ -168,7 +177,7 @@ impl Runner {
 impl Mount {
     /// Walks the simulated volume from the root, and returns the value of every name, block and attribute
     /// that it reaches.
-    async fn walk(&self) -> Result<BTreeMap<Key, Id>, Errno> {
+    pub async fn walk(&self) -> Result<BTreeMap<Key, Id>, Errno> {
         self.seen.take();
         let mut directories = vec![self.look_up_root().await?];
         while let Some(directory) = directories.pop() {
@@ -179,11 +188,15 @@ impl Mount {
                 }
                 let Some(found) = self.lookup(&directory, name).await? else { continue };
                 names.push((name, found.id()));
-                match self.stat(&found).await {
-                    Err(Errno::IO) if self.world().may_lack_source(found.id()) => continue,
-                    done => done?,
+                let mut outcome: Result<(), Errno> = self.stat(&found).await;
+                if outcome.is_ok() && found.inode.is_directory() {
+                    directories.push(found.clone());
+                } else if outcome.is_ok() {
+                    outcome = self.cat(&found).await;
                 }
-                if found.inode.is_directory() { directories.push(found) } else { self.cat(&found).await? }
+                if outcome != Err(Errno::IO) || !self.world().may_lack_source(found.id()) {
+                    outcome?;
+                }
             }
             let mut listed = self.list(&directory).await?;
             listed.sort_unstable();

@@ -258,6 +258,11 @@ impl History {
         self.writes(key).any(|(operation, _)| !operation.is_acknowledged)
     }
 
+    /// Whether a write to `key` has failed, or its client has died.
+    pub fn has_interrupted_write(&self, key: Key) -> bool {
+        self.writes(key).any(|(operation, _)| !operation.is_acknowledged && operation.span.end != u64::MAX)
+    }
+
     /// Whether a simulated power cut occurred while a write to this name, block or attribute was not yet
     /// durable.
     pub fn is_exposed(&self, key: Key) -> bool {

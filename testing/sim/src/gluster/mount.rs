@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::future::poll_fn;
+use std::ops::Range;
 use std::pin::pin;
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
@@ -11,13 +12,10 @@ use gluster_client::{Errno, FileSystem, Graph, Handle, Inode, Spawner, Transport
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
+use super::blocks::{BLOCKS, writer};
 use super::history::{Id, Key, NOTHING, Value, View, id};
 use super::transport::SimTransport;
 use super::world::World;
-
-/// The size of a simulated block, which holds the number of the operation that wrote it.
-pub const BLOCK_BYTES: u32 = size_of::<Id>() as u32;
-pub const BLOCKS: u32 = 3;
 
 pub const FILES: [char; 3] = ['a', 'b', 'c'];
 pub const DIRECTORIES: [char; 2] = ['d', 'e'];
@@ -29,11 +27,6 @@ pub const MODE: u32 = 0o700;
 /// The errors that concurrent applications can cause each other without any fault.
 const REFUSALS: [Errno; 6] =
     [Errno::NOENT, Errno::STALE, Errno::EXIST, Errno::NOTEMPTY, Errno::NODATA, Errno::INVAL];
-
-pub fn block(contents: &[u8], at: u32) -> Id {
-    let bytes = contents.as_chunks().0.get(at as usize);
-    bytes.map_or(NOTHING, |bytes| Id::from_be_bytes(*bytes))
-}
 
 /// An inode that a simulated application has looked up, and the time at which that lookup started.
 #[derive(Clone)]
@@ -80,6 +73,11 @@ impl Mount {
         self.transport.client
     }
 
+    /// The position of a block in a file.
+    pub fn offset(&self, at: u32) -> u64 {
+        u64::from(at * self.world().shape.block_bytes)
+    }
+
     pub fn now(&self) -> u64 {
         self.world().tick()
     }
@@ -101,7 +99,7 @@ impl Mount {
     /// AFR learns only at a lookup that another client has left a brick stale.
     pub fn view(&self, found: &Found) -> impl Fn() -> View {
         let now = self.now();
-        let is_replicated: bool = self.world().shape.replicas() > 1;
+        let is_replicated: bool = self.world().shape.is_replicated();
         move || View {
             since: if is_replicated && self.world().had_fault { found.at } else { now },
             own: Some((self.transport.client, now)),
@@ -111,8 +109,9 @@ impl Mount {
     pub fn observe(&self, how: &str, key: Key, view: View, value: Id) {
         let possible = self.world().history.possible(key, view);
         let client = self.transport.client;
+        let is_excused = |world: &World| world.may_come_back(key, value) || world.may_be_torn_unnoticed(key);
         assert!(
-            possible.contains(&value) || self.world().may_come_back(key, value),
+            possible.contains(&value) || is_excused(&self.world()),
             "{how} by c{client}: {key:?} is {value}, and can be {possible:?}"
         );
         self.seen.borrow_mut().insert(key, value);
@@ -219,12 +218,7 @@ impl Mount {
             self.observe(how, Key::Mode(id), view, (attributes.mode ^ MODE) & 0o777);
         }
         for at in (0..BLOCKS).filter(|_| !inode.is_directory()) {
-            self.observe(
-                how,
-                Key::Covers(id, at),
-                view,
-                (attributes.size > u64::from(at * BLOCK_BYTES)).into(),
-            );
+            self.observe(how, Key::Covers(id, at), view, (attributes.size > self.offset(at)).into());
         }
     }
 
@@ -236,10 +230,27 @@ impl Mount {
     }
 
     pub async fn read(&self, found: &Found, handle: &Handle) -> Result<(), Errno> {
+        match self.read_blocks(found, handle, 0..BLOCKS).await {
+            Err(Errno::IO) if self.world().may_be_torn(found.id(), 0..BLOCKS) => {}
+            read => return read,
+        }
+        for at in 0..BLOCKS {
+            match self.read_blocks(found, handle, at..at + 1).await {
+                Err(Errno::IO) if self.world().may_be_torn(found.id(), at..at + 1) => {}
+                read => read?,
+            }
+        }
+        Ok(())
+    }
+
+    async fn read_blocks(&self, found: &Found, handle: &Handle, blocks: Range<u32>) -> Result<(), Errno> {
         let view = self.view(found);
-        let read = self.volume.read(&self.caller, handle, 0, BLOCKS * BLOCK_BYTES).await?;
-        (0..BLOCKS)
-            .for_each(|at| self.observe("read", Key::Block(found.id(), at), view(), block(read.bytes(), at)));
+        let block_bytes: u32 = self.world().shape.block_bytes;
+        let bytes: u32 = (blocks.end - blocks.start) * block_bytes;
+        let read = self.volume.read(&self.caller, handle, self.offset(blocks.start), bytes).await?;
+        for (nth, at) in (0..).zip(blocks) {
+            self.observe("read", Key::Block(found.id(), at), view(), writer(read.bytes(), nth, block_bytes));
+        }
         Ok(())
     }
 

@@ -4,9 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use gluster_format::brick;
 
+use super::blocks::{BLOCKS, NUMBER_BYTES, number, writer};
 use super::disk::{Image, Ino, Node, ROOT};
+use super::fragments::{DIRTY, file_size};
 use super::history::{Id, Key, NOTHING, id};
-use super::mount::{BLOCK_BYTES, BLOCKS, MODE, block};
+use super::mount::MODE;
 use super::shape::VOLUME_ID;
 use super::shards::{blocks_in, internal_directories, internal_files, recorded_size};
 use super::world::World;
@@ -16,18 +18,23 @@ use super::xattrs::Attribute;
 #[derive(Default)]
 struct Replica {
     registers: BTreeMap<Key, Id>,
-    /// The inodes whose AFR changelog is non-zero on this simulated brick.
+    /// The inodes whose changelog or dirty mark is non-zero on this simulated brick.
     marked: Vec<Id>,
     shard_bytes: Option<u32>,
+    block_bytes: u32,
 }
 
-fn id_of(node: &Node) -> Option<Id> {
+pub fn id_of(node: &Node) -> Option<Id> {
     Some(id(node.xattr(brick::GFID)?.try_into().ok()?))
 }
 
 impl Replica {
     fn of(world: &World, brick: usize) -> Self {
-        let mut replica = Self { shard_bytes: world.shape.shard_bytes, ..Self::default() };
+        let mut replica = Self {
+            shard_bytes: world.shape.shard_bytes,
+            block_bytes: world.shape.block_bytes,
+            ..Self::default()
+        };
         let has_contents: bool = !world.shape.is_arbiter(brick);
         world.servers[brick].disk.inspect(|image| {
             replica.add(image, ROOT, has_contents);
@@ -41,7 +48,7 @@ impl Replica {
         internal_directories(image).for_each(|directory| self.add_marks(&image.nodes[directory]));
         for shard in internal_files(image) {
             self.add_marks(shard.node);
-            let index = shard.index.filter(|_| has_contents).into_iter();
+            let index = shard.index.filter(|_| has_contents && file_size(shard.node).is_none()).into_iter();
             let blocks = index.flat_map(|index| blocks_in(&shard.node.data, index, shard_bytes));
             self.registers.extend(blocks.map(|(at, value)| (Key::Block(shard.file, at), value)));
         }
@@ -49,7 +56,7 @@ impl Replica {
 
     fn add_marks(&mut self, node: &Node) {
         let is_set = |(name, value): &(String, Vec<u8>)| {
-            name.starts_with("trusted.afr.") && value.iter().any(|byte| *byte != 0)
+            (name.starts_with("trusted.afr.") || name == DIRTY) && value.iter().any(|byte| *byte != 0)
         };
         self.marked.extend(id_of(node).filter(|_| node.xattrs.iter().any(is_set)));
     }
@@ -65,7 +72,7 @@ impl Replica {
         self.registers.insert(Key::Mode(own), (node.mode ^ MODE) & 0o777);
         for attribute in Attribute::ALL {
             let value: &[u8] = node.xattr(attribute.name()).unwrap_or_default();
-            self.registers.insert(Key::Xattr(own, attribute), block(value, 0));
+            self.registers.insert(Key::Xattr(own, attribute), number(value));
         }
         if node.kind().is_dir() {
             for name in super::mount::FILES.into_iter().chain(super::mount::DIRECTORIES) {
@@ -76,17 +83,24 @@ impl Replica {
                 );
                 below.into_iter().for_each(|below| self.add(image, below, has_contents));
             }
+        } else if let Some(size) = file_size(node) {
+            // A fragment shows only that the file is there, and its size.
+            let size: u64 = recorded_size(node).unwrap_or(size);
+            for at in 0..BLOCKS {
+                self.registers.insert(Key::Block(own, at), NOTHING);
+                self.registers.insert(Key::Covers(own, at), (size > (at * self.block_bytes).into()).into());
+            }
         } else if let Some((size, shard_bytes)) = recorded_size(node).zip(self.shard_bytes) {
             let blocks = blocks_in(&node.data, 0, shard_bytes).filter(|_| has_contents);
             self.registers.extend(blocks.map(|(at, value)| (Key::Block(own, at), value)));
             self.registers.extend(
-                (0..BLOCKS).map(|at| (Key::Covers(own, at), (size > (at * BLOCK_BYTES).into()).into())),
+                (0..BLOCKS).map(|at| (Key::Covers(own, at), (size > (at * NUMBER_BYTES).into()).into())),
             );
         } else if has_contents {
             for at in 0..BLOCKS {
-                self.registers.insert(Key::Block(own, at), block(&node.data, at));
+                self.registers.insert(Key::Block(own, at), writer(&node.data, at, NUMBER_BYTES));
                 self.registers
-                    .insert(Key::Covers(own, at), (node.data.len() as u32 > at * BLOCK_BYTES).into());
+                    .insert(Key::Covers(own, at), (node.data.len() as u32 > at * NUMBER_BYTES).into());
             }
         }
     }

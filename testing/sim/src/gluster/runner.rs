@@ -171,6 +171,9 @@ impl Runner {
                 (Effect::Connected, Some(process)) => {
                     process.start(async |mount| mount.volume.reopen().await)
                 }
+                (Effect::Contended(gfid, domain), Some(process)) => {
+                    process.mount.volume.yield_lock(&gfid, &domain);
+                }
                 _ => {}
             }
             self.poll(client);

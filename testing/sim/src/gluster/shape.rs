@@ -4,14 +4,17 @@
 use std::fmt;
 use std::ops::Range;
 
+use gluster_erasure::CHUNK_BYTES;
+
 use super::MS;
+use super::blocks::NUMBER_BYTES;
 use super::faults::Fault;
 use super::workload::Action;
 use crate::rng::Rng;
 
 pub const VOLUME_ID: uuid::Uuid = uuid::uuid!("6d3f7d05-9d2c-4c1e-8c2b-1f2e3d4c5b6a");
 
-/// The replica count and quorum of a subvolume. In each variant any two quorums intersect; without that AFR
+/// The bricks and quorum of a subvolume. In each variant any two quorums intersect; without that AFR
 /// guarantees nothing.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Replication {
@@ -20,6 +23,8 @@ pub enum Replication {
     TwoFixed,
     Three,
     Arbiter,
+    /// The data bricks and the redundancy.
+    Dispersed(usize, usize),
 }
 
 /// Whether the simulated administrator adds or removes the volume's last subvolume before the workload
@@ -71,6 +76,10 @@ pub struct Shape {
     pub shard_bytes: Option<u32>,
     /// Sharding is switched on only after the first files were created.
     pub shards_late: bool,
+    /// The size of a write. It divides the stripe of a dispersed volume.
+    pub block_bytes: u32,
+    /// `disperse.eager-lock` and `disperse.other-eager-lock` are on.
+    pub locks_eagerly: bool,
 }
 
 impl Shape {
@@ -91,7 +100,7 @@ impl Shape {
         let some_bricks = rng.next();
         // A stream of its own, so that the other choices of a seed do not depend on these.
         let sharding = &mut Rng::new(seed, 3);
-        Self {
+        let shape = Self {
             replication,
             subvolumes,
             rebalance,
@@ -109,14 +118,56 @@ impl Shape {
             heals_early: replication != Single && rng.chance(50),
             shard_bytes: sharding.chance(30).then(|| sharding.pick(&[4, 4, 6, 8])),
             shards_late: sharding.chance(15),
+            block_bytes: NUMBER_BYTES,
+            locks_eagerly: true,
+        };
+        let dispersal: &mut Rng = &mut Rng::new(seed, 4);
+        if dispersal.chance(30) { shape.dispersed(dispersal) } else { shape }
+    }
+
+    fn dispersed(self, rng: &mut Rng) -> Self {
+        let (data, redundancy): (usize, usize) =
+            rng.pick(&[(2, 1), (2, 1), (2, 1), (3, 1), (3, 2), (4, 2), (4, 2)]);
+        let stripe: u32 = (data * CHUNK_BYTES) as u32;
+        let block_bytes: u32 = rng.pick(&[NUMBER_BYTES, stripe / 2, stripe]);
+        Self {
+            replication: Replication::Dispersed(data, redundancy),
+            subvolumes: self.subvolumes.min(2),
+            leasing: 0,
+            // Every change goes to more bricks.
+            fault_period: self.fault_period * data as u64 / 2,
+            heals_early: rng.chance(50),
+            block_bytes: if self.shard_bytes.is_some() { NUMBER_BYTES } else { block_bytes },
+            locks_eagerly: rng.chance(80),
+            ..self
         }
     }
 
+    pub const fn is_dispersed(&self) -> bool {
+        matches!(self.replication, Replication::Dispersed(..))
+    }
+
+    /// Whether the subvolumes are AFR's.
+    pub const fn is_replicated(&self) -> bool {
+        self.replicas() > 1 && !self.is_dispersed()
+    }
+
+    /// The bricks that a disperse set can lose; zero for other subvolumes.
+    pub const fn redundancy(&self) -> usize {
+        if let Replication::Dispersed(_, redundancy) = self.replication { redundancy } else { 0 }
+    }
+
+    pub const fn stripe_bytes(&self) -> u32 {
+        ((self.replicas() - self.redundancy()) * CHUNK_BYTES) as u32
+    }
+
+    /// The number of bricks in a subvolume.
     pub const fn replicas(&self) -> usize {
         match self.replication {
             Replication::Single => 1,
             Replication::TwoAuto | Replication::TwoFixed => 2,
             Replication::Three | Replication::Arbiter => 3,
+            Replication::Dispersed(data, redundancy) => data + redundancy,
         }
     }
 
@@ -167,6 +218,16 @@ impl Shape {
                     subvolumes.extend(bricks);
                     continue;
                 }
+                Replication::Dispersed(_, redundancy) => {
+                    text += &format!(
+                        "volume v-disperse-{subvolume}\n type cluster/disperse\n option redundancy {redundancy}\n \
+                         option eager-lock {0}\n option other-eager-lock {0}\n subvolumes {1}\nend-volume\n",
+                        self.locks_eagerly,
+                        bricks.join(" ")
+                    );
+                    subvolumes.push(format!("v-disperse-{subvolume}"));
+                    continue;
+                }
                 Replication::TwoFixed => "fixed\n option quorum-count 2",
                 Replication::Arbiter => "auto\n option arbiter-count 1",
                 Replication::TwoAuto | Replication::Three => "auto",
@@ -202,6 +263,9 @@ impl fmt::Display for Shape {
         write!(f, "{} x {:?}, {} steps, {:?}", self.subvolumes, self.replication, self.steps, self.faults)?;
         self.rebalance.iter().try_for_each(|rebalance| write!(f, ", {rebalance:?}"))?;
         self.shard_bytes.iter().try_for_each(|bytes| write!(f, ", shards of {bytes}"))?;
+        if self.is_dispersed() {
+            write!(f, ", blocks of {}", self.block_bytes)?;
+        }
         f.write_str(if self.leasing == 0 { "" } else { ", leases" })
     }
 }

@@ -5,9 +5,11 @@ use std::collections::BTreeMap;
 use gluster_format::brick;
 
 use super::S;
+use super::blocks::{BLOCKS, NUMBER_BYTES};
 use super::disk::{Image, Ino, Node, ROOT};
 use super::history::{Id, id};
-use super::mount::{BLOCK_BYTES, BLOCKS, FILES};
+use super::mount::FILES;
+use super::replicas::id_of;
 use super::runner::Runner;
 use super::world::World;
 
@@ -25,8 +27,8 @@ pub fn blocks_in(data: &[u8], index: u32, shard_bytes: u32) -> impl Iterator<Ite
         let found = data.get((offset % shard_bytes) as usize).filter(|_| offset / shard_bytes == index);
         found.copied().unwrap_or_default()
     };
-    let own = (0..BLOCKS).filter(move |at| ((at + 1) * BLOCK_BYTES - 1) / shard_bytes == index);
-    own.map(move |at| (at, Id::from_be_bytes(std::array::from_fn(|n| byte(at * BLOCK_BYTES + n as u32)))))
+    let own = (0..BLOCKS).filter(move |at| ((at + 1) * NUMBER_BYTES - 1) / shard_bytes == index);
+    own.map(move |at| (at, Id::from_be_bytes(std::array::from_fn(|n| byte(at * NUMBER_BYTES + n as u32)))))
 }
 
 /// The inodes of `/.shard` and `/.shard/.remove_me`, as far as they exist.
@@ -37,6 +39,7 @@ pub fn internal_directories(image: &Image) -> impl Iterator<Item = Ino> {
 /// A file in one of the internal directories.
 pub struct InternalFile<'a> {
     pub node: &'a Node,
+    pub own: Id,
     /// The base file.
     pub file: Id,
     /// `None` for a marker.
@@ -51,7 +54,8 @@ pub fn internal_files(image: &Image) -> impl Iterator<Item = InternalFile<'_>> {
             name.split_once('.').map_or((name, None), |(gfid, index)| (gfid, index.parse().ok()));
         let (node, file): (&Node, Id) =
             (&image.nodes[entry.inode], id(gfid.parse::<uuid::Uuid>().ok()?.as_bytes()));
-        (node.mode & 0o7777 != 0o1000).then_some(InternalFile { node, file, index })
+        let own: Id = id_of(node).unwrap_or_default();
+        (node.mode & 0o7777 != 0o1000).then_some(InternalFile { node, own, file, index })
     })
 }
 

@@ -6,8 +6,8 @@ use gluster_format::fop::{PrePost, Reply, Request};
 use gluster_format::lease::{Compound, Statement};
 use gluster_format::xdr::{Reader, Xdr};
 
+use super::blocks::number;
 use super::history::id;
-use super::mount::block;
 use super::shards::FILE_SIZE;
 use super::world::Message;
 
@@ -60,6 +60,7 @@ pub fn format_request(request: &Request<'_>, payload: &[u8], reply: Option<&[u8]
         Request::SetAttr(r) => format!("{} {:o} valid {:x}", short(&r.gfid), r.attributes.mode, r.valid),
         Request::SetXattr(r) => {
             r.values.pairs.iter().fold(short(&r.gfid), |text, (key, _)| text + " " + &word(key))
+                + &changelogs(&r.values)
         }
         Request::Fsync(r) | Request::FsyncDir(r) => short(&r.gfid),
         Request::GetXattr(r) => format!("{} {}", short(&r.gfid), word(&r.name)),
@@ -70,7 +71,7 @@ pub fn format_request(request: &Request<'_>, payload: &[u8], reply: Option<&[u8]
         Request::Open(r) => short(&r.gfid),
         Request::Read(r) => format!("{} fd {} from {}", short(&r.gfid), r.fd, r.offset),
         Request::Write(r) => {
-            format!("{} fd {} from {}: {:?}", short(&r.gfid), r.fd, r.offset, block(payload, 0))
+            format!("{} fd {} from {}: {:?}", short(&r.gfid), r.fd, r.offset, number(payload))
         }
         Request::FTruncate(r) => format!("{} to {}", short(&r.gfid), r.offset),
         Request::XattrOp(r) => format!("{}{}", short(&r.gfid), changelogs(&r.values)),
@@ -110,11 +111,26 @@ fn word(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-/// Formats the non-zero changelogs in a dictionary, and a sharded file's size.
+/// Formats the `trusted.ec.` attribute `name`, unless it is zero.
+fn dispersal_state(name: &[u8], value: &[u8]) -> Option<String> {
+    let counters: Vec<i64> = value.as_chunks().0.iter().map(|bytes| i64::from_be_bytes(*bytes)).collect();
+    match name {
+        _ if counters.iter().all(|counter| *counter == 0) => None,
+        b"config" => None,
+        b"journal" => Some(format!(" journal of {} bytes", value.len())),
+        b"version" => Some(format!(" version {counters:x?}")),
+        _ => Some(format!(" {} {counters:?}", word(name))),
+    }
+}
+
+/// Formats the non-zero changelogs and dispersal state in a dictionary, and a sharded file's size.
 fn changelogs(values: &Dict<'_>) -> String {
     let counts = values.pairs.iter().filter_map(|(key, value)| {
         if **key == *FILE_SIZE.as_bytes() {
             return Some(format!(" size {}", i64::from_be_bytes(*value.as_bytes()?.first_chunk()?)));
+        }
+        if let Some(name) = key.strip_prefix(b"trusted.ec.") {
+            return dispersal_state(name, value.as_bytes()?);
         }
         let name = key.strip_prefix(b"trusted.afr.")?;
         let counts: Vec<i32> = value

@@ -8,13 +8,15 @@ use gluster_brick::Upcall;
 use gluster_client::{CompoundPurpose, RawReply, Session, Task, Transport};
 use gluster_format::Gfid;
 use gluster_format::fop::Request;
+use gluster_format::handshake::RangeContention;
 use gluster_format::lease::Survey;
 use gluster_format::program::Callback;
 use gluster_format::rpc::Caller;
 use gluster_format::xdr::{Reader, Xdr};
 
+use super::blocks::{BLOCKS, NUMBER_BYTES};
 use super::history::{ID_BYTES, Key, id};
-use super::mount::{BLOCK_BYTES, BLOCKS, MODE};
+use super::mount::MODE;
 use super::world::{Connection, Effect, Event, Message, SharedWorld, TO_BRICK, World};
 use super::{MS, S, trace};
 
@@ -104,7 +106,16 @@ impl World {
         self.effects.extend(sender.send(answer).ok().map(|()| (*client, Effect::Woken)));
     }
 
-    pub fn recall(&mut self, connection: usize, notice: &Upcall) {
+    pub fn receive_upcall(&mut self, connection: usize, notice: &Upcall) {
+        // A pool can switch these notices off.
+        if notice.procedure == Callback::InodeLockContention
+            && self.shape.is_dispersed()
+            && self.rng.chance(90)
+        {
+            let RangeContention { gfid, domain, .. } =
+                RangeContention::read(&mut Reader::new(&notice.arguments)).expect("a notice");
+            self.effects.push((self.connections[connection].client, Effect::Contended(gfid, domain.into())));
+        }
         if let (Callback::RecallLease, Some(session)) =
             (notice.procedure, &mut self.connections[connection].session)
         {
@@ -143,7 +154,8 @@ impl Transport for SimTransport {
     ) -> oneshot::Receiver<RawReply> {
         let mut world = self.world.lock();
         world.serial += 1;
-        assert!(world.serial < SERIAL_MAX, "calls go on for ever");
+        // A destructor may call while the first panic unwinds.
+        assert!(world.serial < SERIAL_MAX || std::thread::panicking(), "calls go on for ever");
         let Some(connection) = world.links[self.client].to[brick] else { return oneshot::channel().1 };
         if let Some(answer) = world.answer_from_session(connection, caller, request) {
             let (sender, receiver) = oneshot::channel();
@@ -182,7 +194,7 @@ impl Transport for SimTransport {
     /// The block size of data self-heal. It is so small in the simulation that the longest files take two
     /// blocks, and are healed concurrently with their writers.
     fn heal_unit_bytes(&self) -> u64 {
-        ((BLOCKS - 1) * BLOCK_BYTES).into()
+        ((BLOCKS - 1) * NUMBER_BYTES).into()
     }
 
     fn epoch(&self) -> u64 {

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use gluster_client::{Errno, Handle, SetAttributes};
 use rustix::fs::OFlags;
 
+use super::blocks::{BLOCKS, contents};
 use super::history::{Key, NOTHING, Value, View, id};
-use super::mount::{BLOCK_BYTES, BLOCKS, DIRECTORIES, FILES, Found, MODE, Mount};
+use super::mount::{DIRECTORIES, FILES, Found, MODE, Mount};
 use super::xattrs::Attribute;
 use super::{MS, S};
 
@@ -183,8 +184,7 @@ impl Mount {
             Action::Read => self.cat(found).await,
             Action::Truncate => {
                 let blocks = self.random(BLOCKS.into()) as u32;
-                let run =
-                    async |_| volume.truncate(caller, &found.inode, (blocks * BLOCK_BYTES).into()).await;
+                let run = async |_| volume.truncate(caller, &found.inode, self.offset(blocks)).await;
                 self.record(truncation(found, blocks), run).await.map(drop)
             }
             Action::Unlink => self
@@ -305,7 +305,7 @@ impl Mount {
 
     async fn use_once(&self, file: &Found, handle: &Handle, how: FileOp) -> Result<(), Errno> {
         let (volume, caller) = (&self.volume, &self.caller);
-        let offset = |at| u64::from(at * BLOCK_BYTES);
+        let offset = |at| self.offset(at);
         match how {
             FileOp::Read => self.read(file, handle).await,
             FileOp::Metadata(action) => self.act_on_inode(action, file).await,
@@ -327,8 +327,9 @@ impl Mount {
             FileOp::Write(at) => {
                 let mut writes = vec![(Key::Block(file.id(), at), Value::Own)];
                 writes.extend((0..=at).map(|at| (Key::Covers(file.id(), at), Value::Is(1))));
+                let block_bytes: u32 = self.world().shape.block_bytes;
                 self.record(writes, async |own| {
-                    volume.write(caller, handle, offset(at), &own.to_be_bytes()).await
+                    volume.write(caller, handle, offset(at), &contents(own, block_bytes)).await
                 })
                 .await
                 .map(drop)

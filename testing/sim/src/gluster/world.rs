@@ -3,6 +3,7 @@
 //! A connection delivers in order. Its two ends notice a disconnect at different times, and messages sent
 //! before it may still arrive.
 
+use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -69,6 +70,8 @@ pub enum Effect {
     /// One of the simulated client's blocked tasks can continue.
     Woken,
     Connected,
+    /// Another client wants the lock on this inode, in this domain.
+    Contended(Gfid, Vec<u8>),
     Killed,
     Restarted,
 }
@@ -137,12 +140,14 @@ pub struct World {
     /// At least one fault has been injected.
     pub had_fault: bool,
     pub had_power_cut: bool,
+    /// The bricks to which some client has lost a connection.
+    pub disturbed: BTreeSet<usize>,
     /// The inodes that a simulated brick had removed before it lost power. They are remembered because the
     /// power cut may undo the removal.
     pub once_removed: Vec<Id>,
     /// The inodes that were on a simulated brick before a power cut and were missing from it afterwards.
     pub uncreated: Vec<Id>,
-    /// The pairs of simulated client and brick between which a test script has cut the network.
+    /// The pairs of simulated client and brick between which the network is cut.
     pub cuts: Vec<(usize, usize)>,
     pub fault_trigger: Option<FaultTrigger>,
     is_traced: bool,
@@ -176,6 +181,7 @@ impl SharedWorld {
             injects_faults: false,
             had_fault: false,
             had_power_cut: false,
+            disturbed: BTreeSet::new(),
             uncreated: Vec::new(),
             once_removed: Vec::new(),
             cuts: Vec::new(),
@@ -246,7 +252,7 @@ impl World {
         match event {
             Event::Call(connection, message) => self.serve(connection, &message),
             Event::Reply(connection, xid, record) => self.receive(connection, xid, record),
-            Event::Notice(connection, notice) => self.recall(connection, &notice),
+            Event::Notice(connection, notice) => self.receive_upcall(connection, &notice),
             Event::ReturnLease(connection, gfid) => self.renew(connection, |session| {
                 session.return_lease(gfid);
                 true
@@ -406,6 +412,7 @@ impl World {
         let Connection { client, brick, .. } = self.connections[connection];
         self.connections[connection].waiting.clear();
         self.connections[connection].session = None;
+        self.disturbed.insert(brick);
         self.links[client].to[brick] = None;
         self.links[client].epoch += 1;
         self.effects.push((client, Effect::Woken));

@@ -2,8 +2,9 @@
 
 use gluster_client::Errno;
 
+use super::blocks::number;
 use super::history::{Id, Key, NOTHING, Value};
-use super::mount::{Found, Mount, block};
+use super::mount::{Found, Mount};
 
 /// The xattrs that simulated applications use. Each holds the number of the operation that set it.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -56,7 +57,7 @@ impl Mount {
             let value: Id =
                 match self.volume.xattrs(&self.caller, &found.inode, attribute.name().as_bytes()).await {
                     Err(Errno::NODATA) => NOTHING,
-                    values => block(&values?[0].1, 0),
+                    values => number(&values?[0].1),
                 };
             if self.has_current_metadata(&found.inode) {
                 self.observe("getxattr", key, view(), value);

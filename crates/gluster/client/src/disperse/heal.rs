@@ -26,7 +26,7 @@ use super::journal::JOURNAL;
 use super::metadata::BrickCopy;
 use super::sink_entries::is_parked;
 use super::target::Target;
-use super::transaction::Transaction;
+use super::transaction::{Transaction, flush_version};
 use super::{DisperseSet, version};
 use crate::Errno;
 use crate::brick_set::BrickSet;
@@ -156,8 +156,6 @@ impl DisperseSet {
             DIRECTORY => Box::pin(self.heal_entries(gfid)).await.map(|()| 0)?,
             _ => self.heal_special(gfid).await.map(|()| 0)?,
         };
-        // Clients do not change the metadata of a brick whose data is stale.
-        self.heal_metadata(gfid).await?;
         let transaction: Joined = self.join_unchanged(gfid).await?;
         let found: &Health = transaction.found();
         if !transaction.contents().journal.torn().is_empty() {
@@ -186,6 +184,17 @@ impl DisperseSet {
     ) -> Result<(), Errno> {
         let set = |target: &Target, number| target.set_xattr(number, key.as_bytes(), counters(numbers));
         self.heal_brick(transaction, brick, set).await
+    }
+
+    /// Gives a sink a version that clients will count on, and that must therefore survive a power cut.
+    async fn store_version(
+        &self,
+        transaction: &Transaction,
+        sink: usize,
+        version: [u64; 2],
+    ) -> Result<(), Errno> {
+        self.set_counters(transaction, sink, VERSION, &version).await?;
+        self.heal_brick(transaction, sink, flush_version).await
     }
 
     /// Turns the bricks with invalid xattrs into ordinary sinks, if enough others are good.
@@ -233,27 +242,25 @@ impl DisperseSet {
             let data: u64 =
                 if is_stale { version::outdated(found.version()[DATA]) } else { fragment.version[DATA] };
             self.copy_metadata(&transaction, sink, &own, wanted).await?;
-            self.set_counters(&transaction, sink, VERSION, &[data, found.version()[METADATA]]).await?;
+            self.store_version(&transaction, sink, [data, found.version()[METADATA]]).await?;
         }
         drop(transaction);
         self.end_transaction(gfid).await;
         Ok(())
     }
 
-    /// Gives `sinks`, whose contents equal the good bricks', the good bricks' timestamps and data version.
+    /// Makes `sinks`, whose contents equal the good bricks', good. Their metadata is healed under the same lock,
+    /// because a client leaves out a brick that is good in only one respect, which makes it stale again.
     async fn promote(&self, transaction: &Transaction, sinks: BrickSet) -> Result<(), Errno> {
-        let found: &Health = transaction.found();
-        let (_, source) =
-            found.fragments(transaction.require(self.data_bricks())?).next().ok_or(Errno::IO)?;
-        for (sink, fragment) in found.fragments(sinks) {
-            self.copy_times(transaction, sink, &source.attributes).await?;
-            self.set_counters(
-                transaction,
-                sink,
-                VERSION,
-                &[found.version()[DATA], fragment.version[METADATA]],
-            )
-            .await?;
+        if sinks.is_empty() {
+            return Ok(());
+        }
+        let sources: Vec<(usize, BrickCopy)> =
+            self.copies(transaction, transaction.require(self.data_bricks())?).await;
+        let wanted: &BrickCopy = self.prevailing(&sources)?;
+        for (sink, (own, _)) in self.copies(transaction, sinks).await {
+            self.copy_metadata(transaction, sink, &own, wanted).await?;
+            self.store_version(transaction, sink, transaction.found().version()).await?;
         }
         Ok(())
     }

@@ -24,8 +24,10 @@ impl Health {
     pub fn new(fragments: Vec<Result<Fragment, Errno>>, data_bricks: usize) -> Self {
         let mut health = Self { fragments, sources: [BrickSet::NONE; 2], version: [0; 2], size: 0 };
         for counter in [DATA, METADATA] {
-            (health.version[counter], health.sources[counter]) =
-                health.agree_on_version(counter, data_bricks).unwrap_or_default();
+            (health.version[counter], health.sources[counter]) = health
+                .agree_on_version(counter, data_bricks)
+                .or_else(|| health.latest_versions(counter, data_bricks))
+                .unwrap_or_default();
         }
         if health.is_file() {
             (health.size, health.sources[DATA]) = health.agree_on_size(data_bricks).unwrap_or_default();
@@ -65,6 +67,24 @@ impl Health {
         choices.find(|(_, group)| group.len() >= data_bricks)
     }
 
+    /// The highest version, and enough bricks with the highest ones. Entries and attributes are healed by majority,
+    /// which needs no agreement on the version if every brick votes. A file's contents are not.
+    fn latest_versions(&self, counter: usize, data_bricks: usize) -> Option<(u64, BrickSet)> {
+        let voters: BrickSet = self.select(|it| it.damage.is_none() && it.has_version);
+        if voters.len() < self.fragments.len() || counter == DATA && self.is_file() {
+            return None;
+        }
+        let mut versions: Vec<u64> = self.fragments(voters).map(|(_, it)| it.version[counter]).collect();
+        versions.sort_unstable_by_key(|version| std::cmp::Reverse(*version));
+        Some((versions[0], self.select(|it| it.version[counter] >= versions[data_bricks - 1])))
+    }
+
+    /// Whether a brick is stale although no mark or lock shows a change, as after a power cut.
+    pub fn is_stale_unmarked(&self) -> bool {
+        let is_quiet: bool = self.select(|it| it.locks > 0 || it.dirty != [0; 2]).is_empty();
+        is_quiet && !self.good().is_empty() && self.good() != self.present()
+    }
+
     /// Narrows the bricks of the current data version to those with the file's size and whole fragments.
     fn agree_on_size(&self, data_bricks: usize) -> Option<(u64, BrickSet)> {
         let current: BrickSet = self.sources[DATA];
@@ -99,6 +119,19 @@ impl Health {
 
     pub fn present(&self) -> BrickSet {
         self.select(|_| true)
+    }
+
+    /// The bricks on which the inode has a name. A crash can leave only its gfid handle.
+    pub fn named(&self) -> BrickSet {
+        self.select(|it| it.attributes.nlink > 0)
+    }
+
+    /// The number of the inode's names, which its version does not cover: the one that enough bricks to decode
+    /// have, or else the lowest.
+    pub fn links(&self, data_bricks: usize) -> Option<u32> {
+        let counts = || self.fragments(self.present()).map(|(brick, it)| (brick, it.attributes.nlink));
+        let (commonest, bricks): (u32, BrickSet) = *groups(counts()).first()?;
+        if bricks.len() >= data_bricks { Some(commonest) } else { counts().map(|(_, links)| links).min() }
     }
 
     /// The bricks that lack the inode.
@@ -219,6 +252,16 @@ mod tests {
         assert_eq!(verdict([file(6, 10, 1, 1), file(5, 10, 1, 0), down()]), (0, vec![]));
         let by_all = version::next(3, 5, BrickSet::first(3));
         assert_eq!(verdict([file(by_all, 10, 1, 1), file(5, 10, 1, 0), file(7, 10, 1, 0)]), (0, vec![]));
+    }
+
+    #[test]
+    fn a_directory_needs_no_common_version_if_all_bricks_answer() {
+        let directory = |version| {
+            let attributes = Iatt { mode: 0o40_755, ..Iatt::default() };
+            file(version, 0, 0, 0).map(|it| Fragment { attributes, ..it })
+        };
+        assert_eq!(verdict([directory(7), directory(5), directory(9)]), (0, vec![0, 2]));
+        assert_eq!(verdict([directory(7), directory(5), Err(Errno::NOTCONN)]), (0, vec![]));
     }
 
     #[test]

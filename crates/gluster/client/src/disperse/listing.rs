@@ -88,8 +88,9 @@ impl DisperseSet {
             .decoded::<Reply<'_, ()>>()
             .iter()
             .all(|(_, reply)| reply.xdata.number(HAS_PENDING) == Some(0));
-        let mut sources: BrickSet = Health::new(self.fragments(&answers), self.data_bricks()).sources(DATA);
-        if sources.is_empty() {
+        let directory: Health = Health::new(self.fragments(&answers), self.data_bricks());
+        let mut sources: BrickSet = directory.sources(DATA);
+        if sources.is_empty() || directory.needs_recovery() {
             let transaction: Joined = self.join(gfid, ATTRIBUTES, Access::Read).await?;
             sources = self.require_readable(&transaction).await?;
         }

@@ -15,11 +15,12 @@ use gluster_format::xdr::Xdr;
 use super::DisperseSet;
 use super::answers::{Answers, groups};
 use super::fragment::{self, DATA, Fragment, PREFIX};
+use super::health::Health;
 use super::metadata::{Metadata, shared_xattrs};
 use super::target::Target;
 use crate::Errno;
 use crate::brick_set::BrickSet;
-use crate::inode::{FILE, kind};
+use crate::inode::{DIRECTORY, FILE, kind};
 use crate::transport::RawReply;
 
 /// The attributes with which a reply to LOOKUP, STAT or the creation of a name begins.
@@ -104,7 +105,13 @@ impl DisperseSet {
         request: Request<'_>,
         answers: Answers,
     ) -> Result<RawReply, Errno> {
-        if let Some((brick, size)) = self.agreed_description(gfid, &answers)? {
+        let fragments: Vec<Result<Fragment, Errno>> = self.fragments(&answers);
+        if let Some((brick, size)) = self.agreed_description(gfid, &answers, &fragments)? {
+            let inode: Health = Health::new(fragments, self.data_bricks());
+            if inode.is_stale_unmarked() {
+                // If that fails, the next lookup finds the same.
+                let _ = self.request_heal(gfid, inode.good(), matches!(inode.kind(), FILE | DIRECTORY)).await;
+            }
             return self.present(&answers.take(BrickSet::one(brick))?, size);
         }
         let (reply, size): (RawReply, Option<u64>) =
@@ -116,12 +123,17 @@ impl DisperseSet {
             let by_length: u64 = fragment.attributes.size.saturating_mul(self.data_bricks() as u64);
             Some(if fragment.damage.is_some() || fragment.size == 0 { by_length } else { fragment.size })
         };
-        self.present(&reply, size.or_else(|| stored(&reply)).unwrap_or_default())
+        let size: u64 = size.or_else(|| stored(&reply)).unwrap_or_default();
+        self.present_with(&reply, size, Health::new(fragments, self.data_bricks()).links(self.data_bricks()))
     }
 
     /// The brick whose answer is current, and the file's size, if the answers show that without a lock.
-    fn agreed_description(&self, gfid: Gfid, answers: &Answers) -> Result<Option<(usize, u64)>, Errno> {
-        let fragments: Vec<Result<Fragment, Errno>> = self.fragments(answers);
+    fn agreed_description(
+        &self,
+        gfid: Gfid,
+        answers: &Answers,
+        fragments: &[Result<Fragment, Errno>],
+    ) -> Result<Option<(usize, u64)>, Errno> {
         let keys = answers.iter().filter_map(|(brick, answer)| {
             let it: &Fragment = fragments[brick].as_ref().ok().filter(|it| it.damage.is_none())?;
             let is_whole: bool = !it.is_file() || it.attributes.size >= self.fragment_bytes(it.size);
@@ -143,9 +155,14 @@ impl DisperseSet {
 
     /// Rewrites a brick's reply that begins with an inode's attributes, given the size if it is a regular file.
     pub(super) fn present(&self, reply: &RawReply, size: u64) -> Result<RawReply, Errno> {
+        self.present_with(reply, size, None)
+    }
+
+    fn present_with(&self, reply: &RawReply, size: u64, links: Option<u32>) -> Result<RawReply, Errno> {
         let (mut head, rest): (Reply<'_, Attributes>, &[u8]) = reply.decode()?;
         if kind(head.body.attributes.mode) == FILE {
             head.body.attributes = self.file_attributes(head.body.attributes, size);
+            head.body.attributes.nlink = links.unwrap_or(head.body.attributes.nlink);
         }
         head.xdata.pairs.retain(|(key, _)| !key.starts_with(PREFIX.as_bytes()));
         let mut record: Vec<u8> = Vec::with_capacity(reply.record.len());

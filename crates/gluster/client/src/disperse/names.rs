@@ -1,7 +1,4 @@
 //! Decides what a name refers to when the bricks of its directory disagree.
-//!
-//! A name stays if enough bricks to decode have it. An interrupted rename can leave too few under either name
-//! of an inode; it is then completed, where upstream would remove both.
 
 use std::sync::Arc;
 
@@ -11,21 +8,17 @@ use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
 use super::DisperseSet;
-use super::answers::{Answers, groups};
+use super::answers::Answers;
 use super::claims::CONTENTS;
 use super::eager_lock::{Access, Joined};
-use super::fragment::Fragment;
 use super::health::Health;
 use super::lookup::attributes_in;
+use super::ruling::{Entries, Ruling};
 use super::sink_entries::{SinkEntry, is_parked};
 use super::target::Target;
 use super::transaction::{Change, Transaction};
 use crate::Errno;
 use crate::brick_set::BrickSet;
-use crate::inode::{DIRECTORY, kind};
-
-/// Each brick's entry under one name. ENOENT means that it has none, and ENODATA that it has one without a gfid.
-type Entries = Vec<(usize, Result<Iatt, Errno>)>;
 
 /// The result of healing a name.
 #[derive(Default)]
@@ -36,13 +29,6 @@ pub struct HealedName {
     pub settled: BrickSet,
     /// The inodes that some brick has parked, and that still need their proper names there.
     pub parked: Vec<Gfid>,
-}
-
-enum Ruling {
-    Keep(Iatt),
-    Remove,
-    /// An interrupted rename has moved the inode elsewhere on this brick, and that name must be healed first.
-    RenamedOn(usize, Iatt),
 }
 
 impl DisperseSet {
@@ -74,9 +60,9 @@ impl DisperseSet {
         name: &[u8],
     ) -> Result<HealedName, Errno> {
         let transaction: Joined = self.join(parent, CONTENTS, Access::Write).await?;
-        let entries: Entries = self.entries(&transaction, name).await?;
+        let entries: Box<Entries> = self.entries(&transaction, name).await?;
         let ruling: Ruling = self.rule(&transaction, name, &entries).await?;
-        let Ruling::RenamedOn(brick, attributes) = ruling else {
+        let (Some(brick), Some(attributes)) = (ruling.renamed_on, &ruling.winner) else {
             return self.enforce(&transaction, name, &entries, ruling).await;
         };
         drop(transaction);
@@ -91,88 +77,29 @@ impl DisperseSet {
 
     /// Heals a name in a locked directory. The old name of an interrupted rename is kept.
     pub(super) async fn heal_name(
-        &self,
+        self: &Arc<Self>,
         transaction: &Transaction,
         name: &[u8],
     ) -> Result<HealedName, Errno> {
-        let entries: Entries = self.entries(transaction, name).await?;
+        let entries: Box<Entries> = self.entries(transaction, name).await?;
         let ruling: Ruling = self.rule(transaction, name, &entries).await?;
         self.enforce(transaction, name, &entries, ruling).await
     }
 
     /// The entries of the bricks that give a definite answer. Enough good bricks must be among them.
-    async fn entries(&self, transaction: &Transaction, name: &[u8]) -> Result<Entries, Errno> {
+    async fn entries(&self, transaction: &Transaction, name: &[u8]) -> Result<Box<Entries>, Errno> {
         self.require_readable(transaction).await?;
         let bricks: BrickSet = transaction.found().present().intersection(transaction.lock().holders());
         let request = |_: &Target, _| Self::lookup_request(transaction.gfid(), name);
         let answers: Answers = self.send_own(transaction, bricks, request).await;
         let entries = answers.iter().map(|(brick, answer)| (brick, answer.and_then(attributes_in)));
-        let entries: Entries =
+        let entries: Box<Entries> =
             entries.filter(|(_, it)| matches!(it, Ok(_) | Err(Errno::NOENT | Errno::NODATA))).collect();
         let answered: BrickSet = entries.iter().map(|(brick, _)| *brick).collect();
         if answered.intersection(transaction.good()).len() < self.data_bricks() {
             return Err(answers.error(self.data_bricks()));
         }
         Ok(entries)
-    }
-
-    async fn rule(&self, transaction: &Transaction, name: &[u8], entries: &Entries) -> Result<Ruling, Errno> {
-        let good: BrickSet = transaction.good();
-        let named = || entries.iter().filter_map(|(brick, entry)| Some((*brick, entry.as_ref().ok()?)));
-        let mut ruling: Ruling = Ruling::Remove;
-        for (gfid, holders) in groups(named().map(|(brick, it)| (brick, it.gfid))) {
-            let witness = named().find(|(brick, _)| holders.intersection(good).contains(*brick));
-            let Some((_, attributes)) = witness.filter(|_| !is_parked(name)) else { continue };
-            if holders.len() >= self.data_bricks() {
-                return Ok(Ruling::Keep(attributes.clone()));
-            }
-            let inode: Health = self.survey(gfid).await;
-            if inode.present().union(inode.absent()).intersection(good) != good {
-                return Err(Errno::NOTCONN);
-            }
-            match self.rule_on_rename(
-                &inode,
-                holders.intersection(good),
-                good.difference(holders),
-                attributes,
-            ) {
-                Ruling::Remove => {}
-                Ruling::Keep(attributes) => return Ok(Ruling::Keep(attributes)),
-                renamed => ruling = renamed,
-            }
-        }
-        Ok(ruling)
-    }
-
-    /// Rules on a name that too few bricks have, the `holders`. It is half of a rename if the inode depends on
-    /// both the holders and the `others`, and has no more names on the holders.
-    fn rule_on_rename(
-        &self,
-        inode: &Health,
-        holders: BrickSet,
-        others: BrickSet,
-        attributes: &Iatt,
-    ) -> Ruling {
-        let others: BrickSet = others.intersection(inode.present());
-        let is_directory: bool = kind(attributes.mode) == DIRECTORY;
-        let links = |(_, it): (usize, &Fragment)| if is_directory { 1 } else { it.attributes.nlink };
-        let is_renamed: bool = inode.present().len() >= self.data_bricks()
-            && others.len() < self.data_bricks()
-            && inode.fragments(holders).map(links).min() <= inode.fragments(others).map(links).max();
-        // A rename sets the ctime.
-        let latest = |bricks: BrickSet| {
-            inode
-                .fragments(bricks)
-                .map(|(brick, it)| ((it.attributes.ctime, it.attributes.ctime_nsec), brick))
-                .max()
-        };
-        match (latest(holders), latest(others)) {
-            (Some((here, _)), Some((there, brick))) if is_renamed && there > here => {
-                Ruling::RenamedOn(brick, attributes.clone())
-            }
-            (Some(_), Some(_)) if is_renamed => Ruling::Keep(attributes.clone()),
-            _ => Ruling::Remove,
-        }
     }
 
     /// Applies a ruling to every brick that differs. A good brick on which that fails is dropped.
@@ -183,10 +110,7 @@ impl DisperseSet {
         entries: &Entries,
         ruling: Ruling,
     ) -> Result<HealedName, Errno> {
-        let wanted: Option<Iatt> = match ruling {
-            Ruling::Keep(attributes) | Ruling::RenamedOn(_, attributes) => Some(attributes),
-            Ruling::Remove => None,
-        };
+        let Ruling { winner: wanted, remnant, .. } = ruling;
         let mut healed = HealedName { inode: wanted.as_ref().map(|it| it.gfid), ..HealedName::default() };
         let wanted_entry: Result<Gfid, Errno> = healed.inode.ok_or(Errno::NOENT);
         let is_right =
@@ -198,7 +122,7 @@ impl DisperseSet {
             self.prepare(transaction, Change::Data).await?;
         }
         for (brick, entry) in entries {
-            let sink = SinkEntry { set: self, transaction, brick: *brick, name };
+            let sink = SinkEntry { set: self, transaction, brick: *brick, name, remnant };
             if !is_right(entry) && sink.replace(entry, wanted.as_ref(), &mut healed.parked).await.is_ok() {
                 healed.settled = healed.settled.with(*brick);
             }

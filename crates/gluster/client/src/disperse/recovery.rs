@@ -6,14 +6,14 @@ use gluster_format::dict::Dict;
 
 use super::DisperseSet;
 use super::answers::Answers;
-use super::fragment::{DATA, METADATA, SIZE, VERSION, counters};
+use super::fragment::{DATA, DIRTY, METADATA, SIZE, VERSION, counters};
 use super::health::Health;
 use super::journal::{Extent, Journal};
 use super::read::Fetched;
 use super::repair::Verdict;
 use super::stripes;
 use super::target::Target;
-use super::transaction::{Change, Transaction};
+use super::transaction::{Change, Transaction, flushed};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 
@@ -75,11 +75,13 @@ impl DisperseSet {
                 };
             let steps: [u64; 2] =
                 [DATA, METADATA].map(|at| difference(at, found.version()[at], fragment.version[at]));
+            // The brick may be behind in more than its version, so a healer has to compare it with the others.
             let values: Dict<'_> = Dict::from_iter([
+                (DIRTY.as_bytes(), counters(&steps.map(|step| (step != 0).into()))),
                 (SIZE.as_bytes(), counters(&[difference(DATA, found.size(), fragment.size)])),
                 (VERSION.as_bytes(), counters(&steps)),
             ]);
-            let request = |target: &Target, number: usize| target.add(number, values.clone(), Dict::ABSENT);
+            let request = |target: &Target, number: usize| target.add(number, values.clone(), flushed());
             let answers: Answers = self.send_own(transaction, BrickSet::one(brick), request).await;
             answers.require(1)?;
         }

@@ -32,6 +32,8 @@ pub struct SinkEntry<'a> {
     pub transaction: &'a Transaction,
     pub brick: usize,
     pub name: &'a [u8],
+    /// A file whose fragments need not be kept.
+    pub remnant: Option<Gfid>,
 }
 
 impl SinkEntry<'_> {
@@ -106,8 +108,9 @@ impl SinkEntry<'_> {
     /// Whether removing this entry would take a fragment from an inode that may still exist.
     async fn is_needed(&self, attributes: &Iatt) -> bool {
         let inode: Health = self.set.survey(attributes.gfid).await;
-        if kind(attributes.mode) != DIRECTORY
-            && inode.select(|it| it.attributes.nlink > 1).contains(self.brick)
+        if self.remnant == Some(attributes.gfid)
+            || kind(attributes.mode) != DIRECTORY
+                && inode.select(|it| it.attributes.nlink > 1).contains(self.brick)
         {
             return false;
         }
@@ -118,7 +121,8 @@ impl SinkEntry<'_> {
         } else {
             inode.unreachable()
         };
-        inode.present().union(unknown).len() >= self.set.data_bricks()
+        inode.named().union(unknown).len() >= self.set.data_bricks()
+            && !(unknown.is_empty() && self.set.is_only_parked(attributes.gfid, inode.named(), None).await)
     }
 
     /// Removes the entry, and a directory's contents from the bottom up.

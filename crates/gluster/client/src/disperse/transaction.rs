@@ -37,6 +37,16 @@ impl Change {
     }
 }
 
+/// The xdata with which a brick flushes an XATTROP before it replies.
+pub fn flushed() -> Dict<'static> {
+    Dict::from_iter([(SYNC_XATTROP.as_bytes(), Value::Int(1))])
+}
+
+/// The request that makes an inode's stored version survive a power cut.
+pub fn flush_version(target: &Target, number: usize) -> Request<'static> {
+    target.add(number, Dict::from_iter([(VERSION.as_bytes(), counters(&[0; 2]))]), flushed())
+}
+
 /// A locked inode. A brick that misses a change is dropped, and takes no further part.
 pub struct Transaction {
     lock: BrickLock,
@@ -250,9 +260,9 @@ impl DisperseSet {
         values.push(DIRTY.as_bytes(), counters(&dirty));
         if new != old {
             values.push(VERSION.as_bytes(), counters(&[0, 1].map(|at| new[at].wrapping_sub(old[at]))));
-            if members != self.all() {
-                // If a power cut undid the step, the stale bricks would look as good as these.
-                xdata.push(SYNC_XATTROP.as_bytes(), Value::Int(1));
+            // If a power cut undid the step, the stale bricks would look as good as these.
+            if members != self.all() || (0..2).any(|at| old[at] != 0 && old[at] != new[at]) {
+                xdata = flushed();
             }
         }
         let unversioned: BrickSet = transaction.found.select(|it| !it.has_version).intersection(members);
@@ -261,6 +271,7 @@ impl DisperseSet {
             let zeros =
                 |target: &Target, number| target.set_xattr(number, VERSION.as_bytes(), counters(&old));
             self.send_own(transaction, unversioned, zeros).await;
+            self.send_own(transaction, unversioned, flush_version).await;
         }
         self.send_own(transaction, members, |target, number| {
             target.add(number, values.clone(), xdata.clone())

@@ -1,5 +1,6 @@
 # A file is healed while both clients write to it, by either healer.
 create performance.write-behind off disperse.self-heal-window-size 1
+trap 'touch /mnt/log{0,1}.stop' EXIT
 attach ours
 head -c 3000000 /dev/zero >/mnt/ours/records
 for maker in ours theirs; do

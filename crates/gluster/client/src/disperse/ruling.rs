@@ -1,0 +1,163 @@
+//! Decides which inode a name refers to when the bricks of its directory disagree.
+//!
+//! A name stays if enough bricks to decode have it. An interrupted rename can leave too few under every name
+//! of an inode; it is then completed, where upstream would remove them all.
+
+use std::sync::Arc;
+
+use gluster_format::Gfid;
+use gluster_format::iatt::Iatt;
+
+use super::DisperseSet;
+use super::answers::groups;
+use super::claims::ATTRIBUTES;
+use super::eager_lock::{Access, Joined};
+use super::fragment::{DATA, Fragment};
+use super::health::Health;
+use super::sink_entries::is_parked;
+use super::transaction::Transaction;
+use crate::Errno;
+use crate::brick_set::BrickSet;
+use crate::healer_client::Dentry;
+use crate::inode::{DIRECTORY, kind};
+
+/// Each brick's entry under one name. ENOENT means that it has none, and ENODATA that it has one without a gfid.
+pub type Entries = [(usize, Result<Iatt, Errno>)];
+
+#[derive(Default)]
+pub struct Ruling {
+    /// The inode that gets the name.
+    pub winner: Option<Iatt>,
+    /// An interrupted rename has moved the winner elsewhere on this brick, and that name must be healed first.
+    pub renamed_on: Option<usize>,
+    /// A file whose removal was interrupted after it had left too few fragments. The rest can go.
+    pub remnant: Option<Gfid>,
+}
+
+impl Ruling {
+    fn keep(attributes: &Iatt) -> Self {
+        Self { winner: Some(attributes.clone()), ..Self::default() }
+    }
+}
+
+impl DisperseSet {
+    /// Rules on a name in a locked directory.
+    pub(super) async fn rule(
+        self: &Arc<Self>,
+        transaction: &Transaction,
+        name: &[u8],
+        entries: &Entries,
+    ) -> Result<Ruling, Errno> {
+        let (good, mut ruling): (BrickSet, Ruling) = (transaction.good(), Ruling::default());
+        let named = || entries.iter().filter_map(|(brick, entry)| Some((*brick, entry.as_ref().ok()?)));
+        for (gfid, holders) in groups(named().map(|(brick, it)| (brick, it.gfid))) {
+            let witness = named()
+                .filter(|(brick, _)| holders.contains(*brick))
+                .min_by_key(|(it, _)| !good.contains(*it));
+            let Some((_, attributes)) = witness.filter(|_| !is_parked(name)) else { continue };
+            if holders.len() >= self.data_bricks() {
+                if !self.is_remnant(transaction, gfid, good.difference(holders)).await? {
+                    return Ok(Ruling::keep(attributes));
+                }
+                ruling.remnant = Some(gfid);
+                continue;
+            }
+            let inode: Health = self.survey(gfid).await;
+            let has_good_holder: bool = !holders.intersection(good).is_empty();
+            if has_good_holder && !inode.unreachable().intersection(good).is_empty() {
+                return Err(Errno::NOTCONN);
+            }
+            if inode.named().len() < self.data_bricks() {
+                continue;
+            }
+            // A rename has replaced the remnant, which cannot be undone.
+            if has_good_holder && ruling.remnant.is_some()
+                || self.is_last_name(&inode, holders, (transaction.gfid(), name.to_vec()), gfid).await
+            {
+                return Ok(Ruling { remnant: ruling.remnant, ..Ruling::keep(attributes) });
+            }
+            match self.rule_on_rename(
+                &inode,
+                holders.intersection(good),
+                good.difference(holders),
+                attributes,
+            ) {
+                Ruling { winner: None, .. } => {}
+                kept @ Ruling { renamed_on: None, .. } => return Ok(kept),
+                renamed => ruling = renamed,
+            }
+        }
+        Ok(ruling)
+    }
+
+    /// Whether an interrupted change of the directory has removed a file from the good bricks `lacking` its name,
+    /// and with them the fragments that it takes to read it.
+    async fn is_remnant(
+        self: &Arc<Self>,
+        directory: &Transaction,
+        gfid: Gfid,
+        lacking: BrickSet,
+    ) -> Result<bool, Errno> {
+        let is_cut_short = |file: &Health| {
+            file.is_file() && file.sources(DATA).is_empty() && !file.absent().intersection(lacking).is_empty()
+        };
+        if lacking.is_empty() || !directory.found().is_dirty(DATA) || !is_cut_short(&self.survey(gfid).await)
+        {
+            return Ok(false);
+        }
+        // Without the lock, a writer's versions may only seem to differ.
+        let file: Joined = self.join(gfid, ATTRIBUTES, Access::Read).await?;
+        match is_cut_short(file.found()) {
+            true if !file.found().unreachable().is_empty() => Err(Errno::NOTCONN),
+            is_remnant => Ok(is_remnant),
+        }
+    }
+
+    /// Whether no brick has an inode under another name than `entry`, except as a parked one. That happens when
+    /// the bricks have lost different parts of a series of renames.
+    async fn is_last_name(&self, inode: &Health, holders: BrickSet, entry: Dentry, gfid: Gfid) -> bool {
+        let has_links = |it: &Fragment| kind(it.attributes.mode) != DIRECTORY && it.attributes.nlink > 1;
+        inode.select(has_links).intersection(holders).is_empty()
+            && self.is_only_parked(gfid, inode.named().difference(holders), Some(&entry)).await
+    }
+
+    /// Whether all of `bricks` are known to have an inode under no other name than a parked one, or `except`.
+    pub(super) async fn is_only_parked(&self, gfid: Gfid, bricks: BrickSet, except: Option<&Dentry>) -> bool {
+        for brick in bricks.iter() {
+            let found: Option<Dentry> = self.healer(brick).locate(gfid, |(_, name)| is_parked(name)).await;
+            if found.is_none_or(|found| Some(&found) != except && !is_parked(&found.1)) {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Rules on a name that too few bricks have, the `holders`. It is half of a rename if the inode depends on
+    /// both the holders and the `others`, and has no more names on the holders.
+    fn rule_on_rename(
+        &self,
+        inode: &Health,
+        holders: BrickSet,
+        others: BrickSet,
+        attributes: &Iatt,
+    ) -> Ruling {
+        let others: BrickSet = others.intersection(inode.named());
+        let is_directory: bool = kind(attributes.mode) == DIRECTORY;
+        let links = |(_, it): (usize, &Fragment)| if is_directory { 1 } else { it.attributes.nlink };
+        let is_renamed: bool = others.len() < self.data_bricks()
+            && inode.fragments(holders).map(links).min() <= inode.fragments(others).map(links).max();
+        // A rename sets the ctime.
+        let latest = |bricks: BrickSet| {
+            inode
+                .fragments(bricks)
+                .map(|(brick, it)| ((it.attributes.ctime, it.attributes.ctime_nsec), brick))
+                .max()
+        };
+        match (latest(holders), latest(others)) {
+            (Some((here, _)), Some((there, brick))) if is_renamed => {
+                Ruling { renamed_on: (there > here).then_some(brick), ..Ruling::keep(attributes) }
+            }
+            _ => Ruling::default(),
+        }
+    }
+}
