@@ -24,6 +24,7 @@ pub const INTEROP: &[(&str, &str)] = &[
     ("nbd", "interop-nbd"),
     ("gluster-servers", "interop-gluster-servers"),
     ("gluster-client", "interop-gluster-servers"),
+    ("gluster-bricks", "interop-gluster-servers"),
     ("gluster-disperse", "interop-gluster-servers"),
     ("gluster-gfapi", "gluster"),
     ("gluster-tls", "gluster"),

@@ -7,6 +7,7 @@ mod gfs2;
 mod gfs2_kernels;
 pub mod gfs2_shared;
 mod gfs2_tools;
+mod gluster_bricks;
 mod gluster_client;
 mod gluster_disperse;
 mod gluster_gfapi;
@@ -52,6 +53,11 @@ pub const SUITES: &[Suite] = &[
         name: "gluster-client",
         against: "the GlusterFS 10.3 client, compared with Lockstep's on the servers of both",
         run: gluster_client::run,
+    },
+    Suite {
+        name: "gluster-bricks",
+        against: "GlusterFS's glusterd, quotad, client and bricks around Lockstep's brick processes",
+        run: gluster_bricks::run,
     },
     Suite {
         name: "gluster-disperse",

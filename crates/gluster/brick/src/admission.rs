@@ -15,7 +15,7 @@ use crate::outcome::encode_reply;
 use crate::{Brick, Call};
 
 /// The xdata key that marks an operation that GlusterFS issues internally.
-const INTERNAL_FOP: &str = "glusterfs-internal-fop";
+pub const INTERNAL_FOP: &str = "glusterfs-internal-fop";
 
 impl Brick {
     /// Returns the errno with which the brick must reject a request because of `read-only`, `worm` or
@@ -122,7 +122,7 @@ fn violates_worm(request: &Request<'_>) -> bool {
     }
 }
 
-fn has_open_flags(flags: u32, forbidden: OFlags) -> bool {
+pub fn has_open_flags(flags: u32, forbidden: OFlags) -> bool {
     OFlags::from_bits_retain(flags).intersects(forbidden)
 }
 

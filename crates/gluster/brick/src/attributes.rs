@@ -14,7 +14,7 @@ use crate::striped_locks::StripedLocks;
 const WITH_GFID: u64 = 0x1100;
 
 /// The unit of `st_blocks`.
-const BLOCK_BYTES: u64 = 512;
+pub const BLOCK_BYTES: u64 = 512;
 
 /// Selects which time flags in the RPC header apply: those for the inode itself, or those for its parent
 /// directory.

@@ -16,7 +16,7 @@ use crate::{Brick, Call, PendingReply, Upcall};
 /// Everything that the server must send as a result of one request.
 #[derive(Debug, Default)]
 pub struct Response {
-    /// The encoded reply. `None` if the call is blocked on a lock or a lease recall.
+    /// The encoded reply. `None` if the call is blocked on a lock, a lease recall or `quotad`.
     pub reply: Option<Vec<u8>>,
     /// The data that follows the reply to a READ.
     pub payload: Vec<u8>,
@@ -53,7 +53,8 @@ impl Brick {
             Some(errno) => error_response(request, errno),
             None => {
                 let arbitrated = if arbitrates { self.serve_as_arbiter(call, request) } else { None };
-                arbitrated.unwrap_or_else(|| self.dispatch(call, xid, request, payload))
+                let dispatch = || self.dispatch(call, xid, request, payload);
+                arbitrated.unwrap_or_else(|| self.with_accounting(request, dispatch))
             }
         };
         if self.policy().invalidation_timeout.is_some() {
@@ -118,7 +119,7 @@ impl Brick {
             Request::Discard(r) => encode_reply(self.discard(call, r)).into(),
             Request::ZeroFill(r) => encode_reply(self.zero_fill(call, r)).into(),
             Request::Seek(r) => encode_reply(self.seek(call, r)).into(),
-            Request::StatFs(_) => encode_reply(self.statfs()).into(),
+            Request::StatFs(r) => encode_reply(self.statfs(r)).into(),
             Request::RChecksum(r) => encode_reply(self.rchecksum(call, r)).into(),
             Request::SetAttr(r) => encode_reply(self.setattr(call, r)).into(),
             Request::FSetAttr(r) => encode_reply(self.fsetattr(call, r)).into(),

@@ -53,6 +53,7 @@ impl Brick {
                 is_requested.then(|| self.open_inodes.any_object(&gfid)).flatten().ok_or(errno)
             });
             let object = found.map_err(|errno| if errno == Errno::STALE { Errno::NOENT } else { errno })?;
+            self.account_inode(&gfid);
             let stat = object.stat()?;
             let times = self.times(&object)?;
             let inode = attributes::iatt(Some(gfid), &stat, times.as_ref());
@@ -86,6 +87,7 @@ impl Brick {
         {
             stat = object.stat()?;
         }
+        self.account_name(&directory.gfid, &request.name);
         let times = self.times(&object)?;
         let inode = attributes::iatt(gfid, &stat, times.as_ref());
         let xdata = self.xattr_fill(&object, gfid.unwrap_or_default(), &stat, &request.xdata);

@@ -22,7 +22,7 @@ use crate::striped_locks::StripedLocks;
 const CACHED_DIRECTORIES_MAX: NonZeroUsize = NonZeroUsize::new(4096).expect("the constant is nonzero");
 
 /// The maximum directory depth. A path of `PATH_MAX` bytes cannot have more components.
-const DEPTH_MAX: usize = 2048;
+pub const DEPTH_MAX: usize = 2048;
 
 /// An open directory whose gfid xattr has been verified.
 #[derive(Debug)]
@@ -97,7 +97,7 @@ impl HandleTree {
     }
 
     /// Reads a directory's parent gfid and name from its handle.
-    fn location(&self, gfid: &Gfid) -> Result<(Gfid, Vec<u8>)> {
+    pub fn location(&self, gfid: &Gfid) -> Result<(Gfid, Vec<u8>)> {
         self.read_handle(&brick::handle(gfid))
     }
 

@@ -15,15 +15,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use gluster_format::Gfid;
 use gluster_format::fop::{Effect, Footprint, Request};
 use gluster_format::lease::{Deferred, Grant, Statement};
+use gluster_format::{Gfid, quota};
 use rustix::io::{Errno, Result};
 
 pub use compound::{CompoundError, PreludeSequencer};
-use table::{LeaseTable, ParkedCall};
+use table::LeaseTable;
+pub use table::ParkedCall;
 
 use crate::admission::error_response;
+use crate::quota::VolumeUsage;
 use crate::striped_locks::StripedLocks;
 use crate::{Brick, Call, Client, ClientId, PendingReply, Response, Upcall};
 
@@ -46,29 +48,44 @@ impl Leases {
     fn table(&self) -> MutexGuard<'_, LeaseTable> {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
+
+    /// Takes the recalls that have not been sent yet.
+    pub fn take_upcalls(&self) -> Vec<Upcall> {
+        self.table().take_upcalls()
+    }
 }
 
 /// A request as received, with everything needed to suspend it until a lease is returned and then retry it.
-struct Incoming<'a> {
-    call: &'a Call<'a>,
-    xid: u32,
-    request: &'a Request<'a>,
-    payload: &'a [u8],
+pub struct Incoming<'a> {
+    pub call: &'a Call<'a>,
+    pub xid: u32,
+    pub request: &'a Request<'a>,
+    pub payload: &'a [u8],
     /// The request arrived in a compound call (Lockstep's RPC that adds lease handling to a file operation),
     /// so its client accepts leases.
-    is_compound: bool,
+    pub is_compound: bool,
 }
 
 impl Incoming<'_> {
+    /// Copies the request, so that it can be retried later.
+    pub fn parked(&self) -> ParkedCall {
+        let &Self { call, xid, request, payload, is_compound } = self;
+        ParkedCall {
+            client: call.client.clone(),
+            xid,
+            call: Deferred::new(call.caller, request, payload),
+            is_compound,
+        }
+    }
+
     /// Recalls the conflicting leases and suspends the request until they are returned. Returns `None` if no
     /// lease conflicts.
     fn wait_for_recalls(&self, table: &mut LeaseTable, inodes: &[Gfid], effect: Effect) -> Option<Response> {
-        let &Self { call, xid, request, payload, is_compound } = self;
+        let &Self { call, request, .. } = self;
         let conflicting: Vec<_> =
             inodes.iter().filter(|gfid| table.recall(call.client.id, **gfid, effect)).collect();
         let gfid = **conflicting.first()?;
-        let (client, call) = (call.client.clone(), Deferred::new(call.caller, request, payload));
-        let is_parked = table.park(gfid, ParkedCall { client, xid, call, is_compound });
+        let is_parked = table.park(gfid, self.parked());
         Some(if is_parked { Response::default() } else { error_response(request, Errno::NOMEM) })
     }
 }
@@ -79,9 +96,9 @@ impl Brick {
     pub fn serve(&self, call: &Call<'_>, xid: u32, request: &Request<'_>, payload: &[u8]) -> Response {
         let translated = call.client.root.translate_root(request);
         let request = translated.as_ref().unwrap_or(request);
-        let (mut answer, _) =
-            self.serve_with_leases(&Incoming { call, xid, request, payload, is_compound: false });
-        answer.upcalls.extend(self.leases.table().take_upcalls());
+        let incoming = Incoming { call, xid, request, payload, is_compound: false };
+        let (mut answer, _) = self.serve_within_limits(&incoming, &VolumeUsage::new());
+        answer.upcalls.extend(self.leases.take_upcalls());
         answer
     }
 
@@ -92,7 +109,7 @@ impl Brick {
         (table.take_upcalls(), table.advance(TICK))
     }
 
-    fn serve_with_leases(&self, incoming: &Incoming<'_>) -> (Response, Statement<'static>) {
+    pub(crate) fn serve_with_leases(&self, incoming: &Incoming<'_>) -> (Response, Statement<'static>) {
         let done = match incoming.request.footprint() {
             Some(reach) if matches!(reach.effect, Effect::Changes | Effect::Locks) => {
                 return self.break_leases(incoming, &reach);
@@ -117,6 +134,10 @@ impl Brick {
             return None;
         }
         let inodes = match incoming.request {
+            // The holder may itself be waiting for the answer of `quotad`, which shows nothing to applications.
+            Request::Lookup(lookup) if lookup.name.is_empty() && lookup.xdata.contains(quota::SIZE) => {
+                return None;
+            }
             Request::ReadDir(listing) | Request::ReadDirP(listing) => vec![listing.gfid],
             request => {
                 let reach = request.footprint().filter(|reach| reach.effect == Effect::Inspects)?;
@@ -179,12 +200,21 @@ impl Brick {
     /// Retries calls that were suspended until a lease ended. Returns their replies, and those of the calls
     /// that they unblock.
     fn resume(&self, parked: Vec<ParkedCall>) -> Vec<PendingReply> {
+        self.resume_with(parked, |incoming| self.serve_with_leases(incoming))
+    }
+
+    /// Retries suspended calls by passing each to `serve`, and encodes their replies.
+    pub(crate) fn resume_with(
+        &self,
+        parked: Vec<ParkedCall>,
+        serve: impl Fn(&Incoming<'_>) -> (Response, Statement<'static>),
+    ) -> Vec<PendingReply> {
         let mut unblocked = Vec::new();
         for ParkedCall { client, xid, call, is_compound } in parked {
             let (caller, request, payload) = call.unpack().expect("the brick encoded this call itself");
             let call = &Call { caller: &caller, client: &client };
             let (mut answer, statement) =
-                self.serve_with_leases(&Incoming { call, xid, request: &request, payload, is_compound });
+                serve(&Incoming { call, xid, request: &request, payload, is_compound });
             self.leases.table().defer_upcalls(answer.upcalls);
             unblocked.append(&mut answer.unblocked);
             if client.is_disconnected() {

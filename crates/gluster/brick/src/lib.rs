@@ -4,7 +4,7 @@
 //! The crate is blocking code on top of the system calls in [`disk`] and has no sockets or threads. The
 //! server passes each decoded request to [`Brick::serve`], from any number of threads, and sends the reply
 //! and the upcalls that come back. It also calls [`Brick::tick`] periodically and [`Brick::release_client`]
-//! after a disconnect.
+//! after a disconnect, and runs [`Brick::serve_quota_waiters`] on a thread of its own.
 //!
 //! The process must run with umask 0, because clients send the mode and umask of each new file.
 
@@ -28,8 +28,10 @@ mod locks;
 mod migration;
 mod object;
 mod outcome;
+mod parents;
 mod parked;
 mod policy;
+mod quota;
 mod readdir;
 mod reclaim;
 mod setattr;
@@ -60,6 +62,7 @@ use index::Index;
 use leases::Leases;
 use object::Object;
 use policy::CurrentPolicy;
+use quota::Quota;
 use space::ReserveState;
 use statistics::Statistics;
 use striped_locks::StripedLocks;
@@ -73,6 +76,7 @@ pub use fd_table::OpenFileCount;
 pub use leases::{CompoundError, TICK};
 pub use locks::{ClientId, Locks, PendingReply};
 pub use policy::{Modes, Policy};
+pub use quota::QuotaPolicy;
 pub use setup::{BrickConfig, SetupError};
 pub use space::Reserve;
 pub use statistics::{TopOp, TopScore};
@@ -97,6 +101,7 @@ pub struct Brick {
     upcall_registry: UpcallRegistry,
     statistics: Statistics,
     reserve: ReserveState,
+    quota: Quota,
 }
 
 impl Brick {

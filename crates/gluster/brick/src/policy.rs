@@ -4,6 +4,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use crate::Brick;
+use crate::quota::QuotaPolicy;
 use crate::setup::SetupError;
 use crate::space::Reserve;
 
@@ -43,6 +44,9 @@ pub struct Policy {
     /// `selinux`: clients' labels are stored in `trusted.glusterfs.selinux`, where the server's kernel
     /// ignores them.
     pub stores_selinux_labels: bool,
+    /// `update-link-count-parent`: files record their parent directories in `trusted.pgfid` xattrs.
+    pub counts_parents: bool,
+    pub quota: QuotaPolicy,
 }
 
 impl Default for Policy {
@@ -63,6 +67,8 @@ impl Default for Policy {
             invalidation_timeout: None,
             stores_times: true,
             stores_selinux_labels: false,
+            counts_parents: false,
+            quota: QuotaPolicy::default(),
         }
     }
 }
@@ -91,6 +97,11 @@ impl Modes {
 }
 
 impl Policy {
+    /// Whether the brick keeps usage or `trusted.pgfid` xattrs.
+    pub(crate) const fn is_accounting(&self) -> bool {
+        self.quota.is_accounted || self.counts_parents
+    }
+
     /// Selects the mode restrictions for a directory or for any other file type.
     pub(crate) const fn modes(&self, is_directory: bool) -> Modes {
         if is_directory { self.directory_modes } else { self.file_modes }

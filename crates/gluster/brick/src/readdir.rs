@@ -104,6 +104,7 @@ impl Brick {
         if matches!(&*bare.name, b"." | b"..") {
             return bare;
         }
+        self.account_listed(&file.gfid, &file.fd, &bare.name);
         let details = (|| {
             let object = Object::within(&file.fd, &bare.name);
             let gfid = object.xattr(brick::GFID)?.and_then(|bytes| bytes.try_into().ok());

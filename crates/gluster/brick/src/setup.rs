@@ -15,6 +15,7 @@ use crate::index::Index;
 use crate::locks::Locks;
 use crate::object::Object;
 use crate::policy::{CurrentPolicy, Policy};
+use crate::quota::Quota;
 use crate::space::ReserveState;
 use crate::statistics::Statistics;
 use crate::striped_locks::StripedLocks;
@@ -117,6 +118,7 @@ impl Brick {
             upcall_registry: UpcallRegistry::default(),
             statistics: Statistics::default(),
             reserve: ReserveState::default(),
+            quota: Quota::default(),
         };
         brick.set_policy(policy)?;
         Ok(brick)

@@ -3,7 +3,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use gluster_format::fop::StatFs;
+use gluster_format::fop::{StatFs, StatFsOf};
 use rustix::fs::StatVfs;
 
 use crate::Brick;
@@ -63,12 +63,12 @@ impl Brick {
 
     /// Handles STATFS. Subtracts the reserve, and divides the totals among the bricks that share the file
     /// system.
-    pub(crate) fn statfs(&self) -> Outcome<StatFs> {
+    pub(crate) fn statfs(&self, request: &StatFsOf<'_>) -> Outcome<StatFs> {
         let disk = self.tree.root.fd.statvfs()?;
         let policy = self.policy();
         let shared = policy.shared_brick_count.max(1);
         let bfree = disk.f_bfree.saturating_sub(policy.reserve.blocks(&disk));
-        Ok(StatFs {
+        let figures = StatFs {
             bsize: disk.f_bsize,
             frsize: disk.f_frsize,
             blocks: disk.f_blocks / shared,
@@ -80,7 +80,7 @@ impl Brick {
             fsid: disk.f_fsid,
             flag: disk.f_flag.bits(),
             namemax: disk.f_namemax,
-        }
-        .into())
+        };
+        Ok(self.deem_statfs(request, figures))
     }
 }

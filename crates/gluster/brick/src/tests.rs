@@ -13,7 +13,7 @@ use crate::migration::AVOID_OVERWRITE;
 use crate::{Brick, BrickConfig, Call, Client, ClientId, Policy};
 
 /// Whether the test runs as root, which creating files on a brick requires. Prints a skip message otherwise.
-fn is_root(test: &str) -> bool {
+pub fn is_root(test: &str) -> bool {
     let is_root = rustix::process::geteuid().is_root();
     if !is_root {
         eprintln!("skip {test}: not root");
@@ -21,7 +21,7 @@ fn is_root(test: &str) -> bool {
     is_root
 }
 
-fn options(brick_dir: &TempDir) -> BrickConfig {
+pub fn options(brick_dir: &TempDir) -> BrickConfig {
     BrickConfig {
         directory: brick_dir.path().to_owned(),
         volume_id: Uuid::new_v4(),
@@ -31,7 +31,7 @@ fn options(brick_dir: &TempDir) -> BrickConfig {
     }
 }
 
-fn gfid_xdata(gfid: &Gfid) -> Dict<'static> {
+pub fn gfid_xdata(gfid: &Gfid) -> Dict<'static> {
     Dict::from_iter([(&b"gfid-req"[..], Value::Binary(gfid.to_vec().into()))])
 }
 

@@ -1,12 +1,13 @@
 //! Answers the keys in a request's xdata, like upstream's `posix_xattr_fill`.
 
 use gluster_format::dict::{Dict, Value};
-use gluster_format::{Gfid, brick};
+use gluster_format::{Gfid, brick, quota};
 use rustix::fs::{FileType, Mode, OFlags, Stat};
 
 use crate::Brick;
 use crate::migration;
 use crate::object::Object;
+use crate::quota::is_bookkeeping;
 
 /// The xdata key with which a client asks for a file's content in the reply. The key's value is the largest
 /// file size for which the content is sent.
@@ -45,12 +46,16 @@ impl Brick {
         request_xdata: &Dict<'_>,
     ) -> Dict<'static> {
         let mut reply_xdata = Dict::default();
+        let kind = FileType::from_raw_mode(stat.st_mode);
+        if kind.is_dir() {
+            self.add_quota_xattrs(object, &mut reply_xdata);
+        }
         if request_xdata.pairs.is_empty() {
             return reply_xdata;
         }
         migration::clear_write_protection(object, request_xdata);
-        let kind = FileType::from_raw_mode(stat.st_mode);
-        let names = object.xattr_names().unwrap_or_default();
+        let mut names = object.xattr_names().unwrap_or_default();
+        names.retain(|name| !is_bookkeeping(name));
         for (key, argument) in &request_xdata.pairs {
             match &**key {
                 key if HANDLED_ELSEWHERE.contains(&key) => {}
@@ -63,6 +68,11 @@ impl Brick {
                 }
                 OPEN_FDS | ACTIVE_FDS => {
                     reply_xdata.push(key.to_vec(), Value::Uint(self.open_inodes.count(&gfid) as u64));
+                }
+                key if key == quota::ANCESTRY_PATH.as_bytes() => {
+                    if let Ok(path) = self.ancestry_path(object, gfid) {
+                        reply_xdata.push(key.to_vec(), Value::text(path));
+                    }
                 }
                 key => {
                     let Ok(key) = std::str::from_utf8(key) else { continue };

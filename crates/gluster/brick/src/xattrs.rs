@@ -3,16 +3,18 @@
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{FGetXattr, FRemoveXattr, FSetXattr, GetXattr, RemoveXattr, SetXattr, Values};
 use gluster_format::iatt::{Iatt, Times};
-use gluster_format::{Gfid, brick};
+use gluster_format::{Gfid, brick, quota};
 use rustix::fs::{OFlags, XattrFlags};
 use rustix::io::{Errno, Result};
 use uuid::Uuid;
 
+use crate::admission::INTERNAL_FOP;
 use crate::attributes::TimeScope;
 use crate::credentials::CredentialsGuard;
 use crate::disk::EMPTY_PATH;
 use crate::object::Object;
 use crate::outcome::{Outcome, Success};
+use crate::quota::is_bookkeeping;
 use crate::upcall::UP_ATTR_FLAGS;
 use crate::{Brick, Call};
 
@@ -61,6 +63,13 @@ impl Brick {
             self.merge_times(object, gfid, times)?;
             return Ok(().into());
         }
+        if values.contains(quota::CLEANUP) {
+            return Ok(self.clean_quota_xattrs(call, object)?.into());
+        }
+        // DHT copies limits to new bricks with the pid of the application whose lookup noticed them.
+        if !request_xdata.contains(INTERNAL_FOP) {
+            values.pairs.iter().try_for_each(|(key, _)| self.protect_quota_xattr(call, key))?;
+        }
         let pre = self.attributes(object, gfid)?;
         for (key, value) in &values.pairs {
             let key = std::str::from_utf8(key).map_err(|_| Errno::INVAL)?;
@@ -97,6 +106,7 @@ impl Brick {
             }
             key if PATHINFO.contains(&key.as_bytes()) => Err(Errno::ACCESS),
             key if key.starts_with(brick::GFID2PATH) => Err(Errno::OPNOTSUPP),
+            key if quota::PUBLIC.contains(&key) => self.set_quota_xattr(object, key, value, flags),
             key if key.starts_with("trusted.") => object.set_xattr(key, value, flags),
             key => {
                 let inode = object.pin()?;
@@ -135,6 +145,7 @@ impl Brick {
         name: &[u8],
         request_xdata: &Dict<'_>,
     ) -> Outcome<()> {
+        self.protect_quota_xattr(call, name)?;
         // Metadata self-heal removes in bulk: the name is empty and xdata lists the xattrs.
         let is_bulk = name.is_empty() && !request_xdata.is_absent;
         let names: Vec<&[u8]> =
@@ -147,7 +158,7 @@ impl Brick {
         let pre = self.attributes(object, gfid)?;
         for name in names {
             let removed = if name.starts_with("trusted.") {
-                object.remove_xattr(name)
+                object.remove_xattr(&self.stored_name(name))
             } else {
                 let inode = object.pin()?;
                 let _credentials = CredentialsGuard::assume(call.caller);
@@ -187,14 +198,15 @@ impl Brick {
         request_xdata: &Dict<'_>,
     ) -> Outcome<Values<'static>> {
         let mut values = Dict::default();
-        let mut size = 0;
+        let size: usize;
         if name.is_empty() {
-            for name in object.xattr_names()? {
+            for name in object.xattr_names()?.into_iter().filter(|name| !is_bookkeeping(name)) {
                 if let Some(value) = object.xattr(&name)?.filter(|_| !is_private(call, &name)) {
-                    size += name.len() + 1;
                     values.push(name.into_bytes(), Value::Binary(value.into()));
                 }
             }
+            self.add_quota_xattrs(object, &mut values);
+            size = values.pairs.iter().map(|(name, _)| name.len() + 1).sum();
         } else {
             let value = self.xattr_value(call, object, gfid, name)?;
             size = value
@@ -224,6 +236,9 @@ impl Brick {
         if PATH.contains(&name) {
             return Ok(Value::text(self.paths(object, gfid)?));
         }
+        if name == quota::ANCESTRY_PATH.as_bytes() {
+            return self.ancestry_path(object, gfid).map(Value::text);
+        }
         if let Some(sought) = name.strip_prefix(REAL_NAME) {
             return self.real_name(call, gfid, sought);
         }
@@ -236,7 +251,7 @@ impl Brick {
         } else {
             name
         };
-        let value = if is_private(call, name) { None } else { object.xattr(name)? };
+        let value = if is_private(call, name) { None } else { self.client_xattr(object, name)? };
         value.map(|value| Value::Binary(value.into())).ok_or(Errno::NODATA)
     }
 
@@ -259,6 +274,18 @@ impl Brick {
             path.pop();
         }
         Ok(path)
+    }
+
+    /// Answers `glusterfs.ancestry.path`. As in upstream, a file has it only if the brick counts parents.
+    pub(crate) fn ancestry_path(&self, object: &Object, gfid: Gfid) -> Result<Vec<u8>> {
+        let mut paths: Vec<u8> = self.paths(object, gfid)?;
+        if !paths.ends_with(b"/") && !self.policy().counts_parents {
+            return Err(Errno::NODATA);
+        }
+        if paths.len() > 1 && paths.ends_with(b"/") {
+            paths.pop();
+        }
+        Ok(paths)
     }
 
     /// Returns all of an inode's paths in the volume, separated by colons.

@@ -9,6 +9,7 @@ mod handshake;
 #[cfg(test)]
 mod hostile;
 mod monitor;
+mod quotad;
 mod report;
 mod throughput;
 mod volfile;

@@ -13,6 +13,7 @@ use rustix::io::Errno;
 
 use super::Incoming;
 use super::table::ParkedCall;
+use crate::quota::VolumeUsage;
 use crate::{Brick, Call, Client, Response};
 
 /// How long a compound call waits for another thread to start on the deferred requests and returned leases of
@@ -104,7 +105,7 @@ impl Brick {
         let (mut answer, mut parked) = (Response::default(), Vec::new());
         let outcome = self.compound(call, xid, Reader::new(arguments), &mut answer, &mut parked);
         answer.unblocked.extend(self.resume(parked));
-        answer.upcalls.extend(self.leases.table().take_upcalls());
+        answer.upcalls.extend(self.leases.take_upcalls());
         (answer, outcome.err())
     }
 
@@ -133,13 +134,8 @@ impl Brick {
         let (mut own, mut statement) = (Response::from(Vec::new()), Statement::default());
         if let Some(request) = &request {
             let started = Instant::now();
-            (own, statement) = self.serve_with_leases(&Incoming {
-                call,
-                xid,
-                request,
-                payload: from.rest(),
-                is_compound: true,
-            });
+            let incoming = Incoming { call, xid, request, payload: from.rest(), is_compound: true };
+            (own, statement) = self.serve_within_limits(&incoming, &VolumeUsage::new());
             self.record_call(request, &own, started.elapsed());
         }
         if let Some(survey) = compound.survey.as_ref().filter(|_| own.reply.is_some()) {

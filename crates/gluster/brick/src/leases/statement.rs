@@ -10,6 +10,7 @@ use rustix::io::{Errno, Result};
 
 use super::Incoming;
 use crate::object::Object;
+use crate::quota::is_bookkeeping;
 use crate::readdir::{ENTRY_BYTES, EOF_ERRNO};
 use crate::{Brick, Call};
 
@@ -62,10 +63,13 @@ impl Brick {
         if attributes.nlink == 0 {
             return Ok(None);
         }
+        let is_directory: bool = FileType::from_raw_mode(attributes.mode).is_dir();
         let mut facts = Facts { attributes, xattrs: Dict::default(), has_other_xattrs: false };
         for name in object.xattr_names()? {
             if !is_in_facts(name.as_bytes()) {
-                facts.has_other_xattrs |= !brick::is_identity(&name) && name != brick::MDATA;
+                // Only a directory has quota xattrs that clients can read.
+                let is_hidden: bool = !is_directory && is_bookkeeping(&name);
+                facts.has_other_xattrs |= !brick::is_identity(&name) && name != brick::MDATA && !is_hidden;
                 continue;
             }
             let value = object.xattr(&name)?.ok_or(Errno::NODATA)?;
@@ -116,6 +120,7 @@ impl Brick {
         for entry in read.body.0.into_iter().filter(|entry| !matches!(&*entry.name, b"." | b"..")) {
             let (object, found) = self.tree.entry(&directory, &entry.name)?;
             let found = found.ok_or(Errno::NODATA)?;
+            self.account_listed(&gfid, &directory.fd, &entry.name);
             let mut grant = self.grant(call.client.id, found);
             // A directory that lost its handle in a power failure is left to LOOKUP, which repairs it.
             let is_directory = FileType::from_raw_mode(entry.kind << 12).is_dir();

@@ -37,7 +37,7 @@ struct Contention {
     changed_at: Duration,
 }
 
-/// A call that waits for leases on an inode to be returned.
+/// A call that waits for leases on an inode to be returned, or for `quotad`.
 #[derive(Debug)]
 pub struct ParkedCall {
     pub client: Client,

@@ -1,14 +1,16 @@
-//! Background threads of each brick: lease expiry, the disk reserve, landfill cleanup and the health check. A
+//! Background threads of each brick: lease expiry, calls to `quotad`, the disk reserve, landfill cleanup and the health check. A
 //! brick whose disk fails is detached, so that clients continue with the other replicas instead of hanging.
 
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use gluster_brick::Brick;
+use gluster_brick::{Brick, Response};
+use gluster_format::quota::QUOTAD_SOCKET;
 use jiff::Timestamp;
 
 use super::BrickService;
+use super::quotad::Quotad;
 use gluster_rpc::Server;
 
 /// The interval between checks of the free space and the landfill.
@@ -20,7 +22,8 @@ impl BrickService {
     pub fn start_monitors(server: &Arc<Server<Self>>) {
         for number in 0..server.service.bricks.len() {
             let (space, health) = (Arc::downgrade(server), Arc::downgrade(server));
-            let leases = Arc::downgrade(server);
+            let (leases, quota) = (Arc::downgrade(server), Arc::downgrade(server));
+            std::thread::spawn(move || serve_quota_waiters(&quota, number));
             std::thread::spawn(move || run_lease_clock(&leases, number));
             std::thread::spawn(move || monitor_space(&space, number));
             std::thread::spawn(move || monitor_health(&health, number));
@@ -46,6 +49,22 @@ fn run_lease_clock(server: &Weak<Server<BrickService>>, number: usize) {
             );
             connection.close();
         }
+    }
+}
+
+fn serve_quota_waiters(server: &Weak<Server<BrickService>>, number: usize) {
+    let mut quotad = Quotad::new(QUOTAD_SOCKET.into());
+    while let Some(brick) = brick(server, number) {
+        let send = |response: Response| {
+            if let Some(server) = server.upgrade() {
+                server.service.deliver(response);
+            }
+        };
+        brick.serve_quota_waiters(
+            CHECK_INTERVAL,
+            |gfid| quotad.usage(&brick.policy().quota.volume, gfid),
+            send,
+        );
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use gluster_api::Refusal;
-use gluster_brick::{BrickConfig, Modes, Policy, Reserve};
+use gluster_brick::{BrickConfig, Modes, Policy, QuotaPolicy, Reserve};
 use gluster_conf::options::{self, ValueType, boolean, seconds, size_bytes};
 use gluster_format::Malformed;
 use gluster_format::rpc::Caller;
@@ -20,6 +20,8 @@ use super::{Access, Squash};
 const SERVER: &str = "protocol/server";
 const POSIX: &str = "storage/posix";
 const LOCKS: &str = "features/locks";
+const MARKER: &str = "features/marker";
+const QUOTA: &str = "features/quota";
 const UPCALL: &str = "features/upcall";
 
 /// A brick as clients see it when they connect: the name that they ask for, its volume id, and the current
@@ -73,6 +75,9 @@ pub enum VolfileError {
     /// A boolean option in the volfile has an invalid value.
     #[error("{0}")]
     Invalid(Refusal),
+    /// An option has an invalid value. Holds the translator, the option and the value.
+    #[error("option {1} of {0} has the invalid value '{2}'")]
+    Value(&'static str, &'static str, String),
 }
 
 impl Export {
@@ -115,7 +120,7 @@ impl Export {
             host: host.to_owned(),
             server: None,
         };
-        Ok((served, options, policy(&volumes)))
+        Ok((served, options, policy(&volumes)?))
     }
 }
 
@@ -151,8 +156,8 @@ fn check_support(volumes: &[Volume], brick: &str) -> Result<(), VolfileError> {
 }
 
 /// Collects the options of the translators in a brick's volfile into a [`Policy`], the settings that govern
-/// the brick's behaviour. Missing or invalid values get defaults.
-fn policy(volumes: &[Volume]) -> Policy {
+/// the brick's behaviour. Missing values get defaults, and so do invalid ones unless a default is unsafe.
+fn policy(volumes: &[Volume]) -> Result<Policy, VolfileError> {
     let defaults = Policy::default();
     let get = |kind: &str, key: &str| volumes.iter().find(|volume| volume.kind == kind)?.get(key);
     let is_on = |kind: &str, key: &str| get(kind, key).and_then(boolean);
@@ -170,7 +175,7 @@ fn policy(volumes: &[Volume]) -> Policy {
     let health_interval = time(POSIX, "health-check-interval", Duration::from_secs(30));
     let contention_pause = time(LOCKS, "notify-contention-delay", Duration::from_secs(5));
     let cached_for = time(UPCALL, "cache-invalidation-timeout", Duration::from_secs(60));
-    Policy {
+    Ok(Policy {
         is_arbiter: volumes.iter().any(|volume| volume.kind == "features/arbiter"),
         is_read_only: is_on("features/read-only", "read-only").unwrap_or(defaults.is_read_only),
         is_worm: is_on("features/worm", "worm").unwrap_or(defaults.is_worm),
@@ -187,7 +192,48 @@ fn policy(volumes: &[Volume]) -> Policy {
         stores_times: is_on(POSIX, "ctime").unwrap_or(defaults.stores_times),
         stores_selinux_labels: volumes.iter().any(|volume| volume.kind == "features/selinux")
             && is_on("features/selinux", "selinux").unwrap_or(true),
-    }
+        counts_parents: is_on(POSIX, "update-link-count-parent").unwrap_or(defaults.counts_parents),
+        quota: quota(volumes)?,
+    })
+}
+
+/// Reads an option of the translator of this kind. Fails if `parse` does not accept its value.
+fn parsed<T>(
+    volumes: &[Volume],
+    kind: &'static str,
+    key: &'static str,
+    parse: impl FnOnce(&str) -> Option<T>,
+) -> Result<Option<T>, VolfileError> {
+    let value: Option<&str> =
+        volumes.iter().find(|volume| volume.kind == kind).and_then(|volume| volume.get(key));
+    value
+        .map(|value| parse(value).ok_or_else(|| VolfileError::Value(kind, key, value.to_owned())))
+        .transpose()
+}
+
+/// Reads the quota options. An invalid one is an error, because a default could suspend the limits unnoticed.
+fn quota(volumes: &[Volume]) -> Result<QuotaPolicy, VolfileError> {
+    let defaults = QuotaPolicy::default();
+    let time = |key: &'static str| {
+        parsed(volumes, QUOTA, key, |value| u64::try_from(seconds(value)?).ok().map(Duration::from_secs))
+    };
+    let percent = |value: &str| {
+        let share: f64 = value.strip_suffix('%').unwrap_or(value).parse().ok()?;
+        (0.0..=100.0).contains(&share).then_some(share as i64)
+    };
+    Ok(QuotaPolicy {
+        is_accounted: parsed(volumes, MARKER, "quota", boolean)?.unwrap_or(defaults.is_accounted),
+        is_enforced: parsed(volumes, QUOTA, "server-quota", boolean)?.unwrap_or(defaults.is_enforced),
+        version: parsed(volumes, MARKER, "quota-version", |value| value.parse().ok())?
+            .unwrap_or(defaults.version),
+        volume: parsed(volumes, QUOTA, "volume-uuid", |name| Some(name.to_owned()))?.unwrap_or_default(),
+        default_soft_percent: parsed(volumes, QUOTA, "default-soft-limit", percent)?
+            .unwrap_or(defaults.default_soft_percent),
+        soft_timeout: time("soft-timeout")?.unwrap_or(defaults.soft_timeout),
+        hard_timeout: time("hard-timeout")?.unwrap_or(defaults.hard_timeout),
+        alert_interval: time("alert-time")?.unwrap_or(defaults.alert_interval),
+        deems_statfs: parsed(volumes, QUOTA, "deem-statfs", boolean)?.unwrap_or(defaults.deems_statfs),
+    })
 }
 
 /// Parses `storage.reserve`: a percentage or a size. A plain number below 100 is a percentage.

@@ -1,0 +1,189 @@
+//! The xattrs that record usage.
+//!
+//! Invariant: unless a directory is marked dirty, its size is itself plus the contributions that its entries record
+//! for it. A contribution may lag behind the inode's usage, for example after a crash. A lookup then updates it.
+
+use std::collections::HashSet;
+use std::ops::ControlFlow;
+use std::sync::{MutexGuard, PoisonError};
+
+use gluster_format::quota::{self, Usage};
+use gluster_format::{Gfid, ROOT};
+use rustix::fs::{FileType, Stat, XattrFlags};
+use rustix::io::{Errno, Result};
+
+use crate::entry_ops::LINKS_OF_ONE_NAME;
+use crate::handle::{DEPTH_MAX, Directory, is_valid_name};
+use crate::migration::is_link_file;
+use crate::object::Object;
+use crate::{Brick, attributes};
+
+const EMPTY_DIRECTORY: Usage = Usage { bytes: 0, files: 0, directories: 1 };
+
+/// The right to change usage and `trusted.pgfid` xattrs, and the names that they depend on. There is one per brick,
+/// because nearly every change reaches the root.
+pub struct Ledger<'a> {
+    brick: &'a Brick,
+    version: u32,
+    _guard: MutexGuard<'a, ()>,
+}
+
+impl Brick {
+    pub(super) fn ledger(&self, version: u32) -> Ledger<'_> {
+        let guard = self.quota.ledger.lock().unwrap_or_else(PoisonError::into_inner);
+        Ledger { brick: self, version, _guard: guard }
+    }
+}
+
+impl Ledger<'_> {
+    /// Makes a file's contribution to `parent` equal to its usage.
+    pub fn settle_file(&self, file: &Object, parent: &Directory) -> Result<()> {
+        let value: Option<Vec<u8>> = file_usage(file, &file.stat()?)?.map(|usage| usage.encode(false));
+        self.contribute(file, parent, value).map(drop)
+    }
+
+    /// Makes a directory's contribution to `parent` equal to its size. Returns whether they differed.
+    pub fn settle_directory(&self, directory: &Directory, parent: &Directory) -> Result<bool> {
+        self.contribute(&directory.object(), parent, Some(self.size(directory)?.encode(true)))
+    }
+
+    /// Removes an inode's contribution from `parent`.
+    pub fn withdraw(&self, object: &Object, parent: &Directory) -> Result<()> {
+        self.contribute(object, parent, None).map(drop)
+    }
+
+    /// Carries a change of a directory's size up to the root.
+    pub fn propagate(&self, mut gfid: Gfid) -> Result<()> {
+        for _ in 0..DEPTH_MAX {
+            let directory = self.brick.directory(&gfid)?;
+            if gfid == ROOT {
+                return self.size(&directory).map(drop);
+            }
+            gfid = self.brick.tree.location(&gfid)?.0;
+            if !self.settle_directory(&directory, &*self.brick.directory(&gfid)?)? {
+                return Ok(());
+            }
+        }
+        Err(Errno::LOOP)
+    }
+
+    /// Replaces an inode's contribution and adjusts the size of `parent`. Returns whether anything changed.
+    fn contribute(&self, object: &Object, parent: &Directory, new: Option<Vec<u8>>) -> Result<bool> {
+        let key: String = quota::contribution(&parent.gfid, self.version);
+        let old: Option<Vec<u8>> = object.xattr(&key)?;
+        if old == new {
+            return Ok(false);
+        }
+        let size: Usage = self.size(parent)?;
+        mark_dirty(parent, true)?;
+        let stored: Result<()> = match &new {
+            Some(value) => object.set_xattr(&key, value, XattrFlags::empty()),
+            None => object.remove_xattr(&key),
+        };
+        if stored.is_ok() {
+            let decode = |value: Option<Vec<u8>>| value.map_or(Ok(Usage::default()), |v| Usage::decode(&v));
+            let size: Usage = match (decode(old), decode(new)) {
+                (Ok(old), Ok(new)) => size - old + new,
+                (Err(error), _) | (_, Err(error)) => {
+                    self.brick.warn_of_quota(&parent.gfid, format_args!("counting again: {error}"));
+                    self.count(parent)?
+                }
+            };
+            self.store_size(parent, size)?;
+        }
+        mark_dirty(parent, false)?;
+        stored.map(|()| true)
+    }
+
+    /// Reads a directory's size, after creating it if it is missing, or counting again if it is dirty or damaged.
+    fn size(&self, directory: &Directory) -> Result<Usage> {
+        let object: Object = directory.object();
+        if let Some(size) = clean_size(&object, self.version)? {
+            return Ok(size);
+        }
+        let stored: Option<Vec<u8>> = object.xattr(&quota::versioned(quota::SIZE, self.version))?;
+        if let Some(Err(error)) = stored.as_deref().map(Usage::decode) {
+            self.brick.warn_of_quota(&directory.gfid, format_args!("counting again: {error}"));
+        }
+        let is_dirty: bool = is_dirty(&object)?;
+        let size: Usage = if is_dirty || stored.is_some() { self.count(directory)? } else { EMPTY_DIRECTORY };
+        self.store_size(directory, size)?;
+        if is_dirty {
+            mark_dirty(directory, false)?;
+        }
+        Ok(size)
+    }
+
+    fn store_size(&self, directory: &Directory, size: Usage) -> Result<()> {
+        let key: String = quota::versioned(quota::SIZE, self.version);
+        directory.object().set_xattr(&key, &size.encode(true), XattrFlags::empty())
+    }
+
+    /// Adds up the contributions of a directory's entries. A damaged one counts as zero until its inode is looked up.
+    fn count(&self, directory: &Directory) -> Result<Usage> {
+        let key: String = quota::contribution(&directory.gfid, self.version);
+        // Several names of one file in the same directory share one contribution.
+        let mut linked: HashSet<u64> = HashSet::new();
+        let mut contribution = |name: &[u8]| -> Result<Usage> {
+            let object = Object::within(&directory.fd, name);
+            let stat: Stat = object.stat()?;
+            let is_linked: bool = !is_directory(&stat) && stat.st_nlink > LINKS_OF_ONE_NAME;
+            let value = if is_linked && !linked.insert(stat.st_ino) { None } else { object.xattr(&key)? };
+            Ok(value.and_then(|value| Usage::decode(&value).ok()).unwrap_or_default())
+        };
+        let mut sum: Result<Usage> = Ok(EMPTY_DIRECTORY);
+        directory.fd.open_directory(b".")?.list(0, &mut |entry| {
+            match is_valid_name(entry.name).then(|| contribution(entry.name)) {
+                None | Some(Err(Errno::NOENT)) => {}
+                Some(usage) => sum = sum.and_then(|sum| Ok(sum + usage?)),
+            }
+            if sum.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        })?;
+        sum
+    }
+}
+
+/// Whether an inode's contributions to `parents` are up to date. Needs no ledger, so the answer is only a hint.
+pub fn is_settled(object: &Object, stat: &Stat, parents: &[Gfid], version: u32) -> Result<bool> {
+    let usage: Option<Usage> = match is_directory(stat) {
+        true => clean_size(object, version)?,
+        false => file_usage(object, stat)?,
+    };
+    if is_directory(stat) && usage.is_none() {
+        return Ok(false);
+    }
+    let expected: Option<Vec<u8>> = usage.map(|usage| usage.encode(is_directory(stat)));
+    for parent in parents {
+        if object.xattr(&quota::contribution(parent, version))? != expected {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// What an inode other than a directory uses. Special files and DHT link files do not count.
+pub fn file_usage(file: &Object, stat: &Stat) -> Result<Option<Usage>> {
+    let kind = FileType::from_raw_mode(stat.st_mode);
+    let counts: bool = kind.is_symlink() || kind.is_file() && !is_link_file(file)?;
+    let bytes: u64 = attributes::iatt(None, stat, None).blocks.saturating_mul(attributes::BLOCK_BYTES);
+    Ok(counts.then_some(Usage { bytes: bytes as i64, files: 1, directories: 0 }))
+}
+
+pub fn is_directory(stat: &Stat) -> bool {
+    FileType::from_raw_mode(stat.st_mode).is_dir()
+}
+
+/// A directory's size, unless it is dirty, missing, damaged, or from before inodes were counted.
+fn clean_size(directory: &Object, version: u32) -> Result<Option<Usage>> {
+    let stored: Option<Vec<u8>> = directory.xattr(&quota::versioned(quota::SIZE, version))?;
+    let size: Option<Usage> = stored.and_then(|value| Usage::decode(&value).ok());
+    Ok(if is_dirty(directory)? { None } else { size.filter(|size| size.directories > 0) })
+}
+
+fn is_dirty(directory: &Object) -> Result<bool> {
+    Ok(directory.xattr(quota::DIRTY)?.is_some_and(|value| !value.starts_with(b"0")))
+}
+
+fn mark_dirty(directory: &Directory, is_dirty: bool) -> Result<()> {
+    directory.object().set_xattr(quota::DIRTY, if is_dirty { b"1\0" } else { b"0\0" }, XattrFlags::empty())
+}

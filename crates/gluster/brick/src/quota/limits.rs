@@ -1,0 +1,352 @@
+//! Decides whether a request fits the limits of the directories above it. The limits are on this brick, and the
+//! usage of the whole volume comes from `quotad`.
+
+use std::collections::HashMap;
+use std::num::NonZeroUsize;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use gluster_format::dict::{Dict, Value};
+use gluster_format::fop::{Request, StatFs, StatFsOf};
+use gluster_format::quota::{self, Limit, Usage};
+use gluster_format::{Gfid, ROOT};
+use lru::LruCache;
+use rustix::fs::Stat;
+use rustix::io::{Errno, Result};
+
+use super::QuotaPolicy;
+use super::ledger::{file_usage, is_directory};
+use crate::admission::INTERNAL_FOP;
+use crate::handle::DEPTH_MAX;
+use crate::object::Object;
+use crate::outcome::Success;
+use crate::{Brick, Call};
+
+/// The number of directories whose usage is cached.
+const CACHED_MAX: NonZeroUsize = NonZeroUsize::new(16 << 10).expect("the constant is nonzero");
+
+/// The xdata key with the flags of an internal operation. Bit 0 marks a MKDIR with which DHT heals a directory.
+const INTERNAL_CONTEXT: &str = "glusterfs.internal-ctx";
+
+/// What `quotad` has just answered for each directory.
+pub type VolumeUsage = HashMap<Gfid, Result<Usage>>;
+
+/// What to do with a request.
+#[derive(Debug)]
+pub enum Verdict {
+    Allow,
+    /// Only this many bytes of a WRITE fit.
+    Shorten(u32),
+    Reject(Errno),
+    /// The decision needs the current usage of these directories.
+    Ask(Vec<Gfid>),
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Cached {
+    usage: Usage,
+    reported_at: Instant,
+    alerted_at: Option<Instant>,
+}
+
+/// The usage that `quotad` last reported for each directory.
+#[derive(Debug)]
+pub struct UsageCache(Mutex<LruCache<Gfid, Cached>>);
+
+impl Default for UsageCache {
+    fn default() -> Self {
+        Self(Mutex::new(LruCache::sparse(CACHED_MAX)))
+    }
+}
+
+impl UsageCache {
+    fn all(&self) -> MutexGuard<'_, LruCache<Gfid, Cached>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn record(&self, gfid: Gfid, usage: Usage) {
+        let mut all = self.all();
+        let alerted_at: Option<Instant> = all.get(&gfid).and_then(|cached| cached.alerted_at);
+        all.put(gfid, Cached { usage, reported_at: Instant::now(), alerted_at });
+    }
+}
+
+/// A limit with its soft limit resolved.
+#[derive(Clone, Copy, Debug)]
+struct Bounds {
+    soft: i64,
+    hard: i64,
+}
+
+/// A directory that has a limit.
+#[derive(Debug)]
+struct Limited {
+    gfid: Gfid,
+    bytes: Option<Bounds>,
+    objects: Option<Bounds>,
+}
+
+/// What a request adds below some directories.
+#[derive(Debug, Default)]
+struct Demand {
+    /// The directories whose usage grows.
+    directories: Vec<Gfid>,
+    bytes: i64,
+    adds_object: bool,
+    /// A directory that is moved. Its usage in the whole volume replaces `bytes`.
+    moved: Option<Gfid>,
+}
+
+impl Demand {
+    fn exceeds_soft_limit(&self, limited: &Limited, usage: Usage) -> bool {
+        limited.bytes.is_some_and(|bounds| usage.bytes.saturating_add(self.bytes) > bounds.soft)
+            || self.adds_object && limited.objects.is_some_and(|bounds| objects(usage) >= bounds.soft)
+    }
+}
+
+impl Brick {
+    /// Judges a request by the `fresh` usage, and by the cached usage while that has not timed out.
+    pub(super) fn judge(
+        &self,
+        policy: &QuotaPolicy,
+        call: &Call<'_>,
+        request: &Request<'_>,
+        fresh: &VolumeUsage,
+    ) -> Verdict {
+        if let Request::StatFs(request) = request {
+            let limited: Option<Gfid> = self.deemed_limit(policy, request).map(|(gfid, _)| gfid);
+            let stale: Option<Gfid> = limited.filter(|gfid| !fresh.contains_key(gfid));
+            return stale.map_or(Verdict::Allow, |gfid| Verdict::Ask(vec![gfid]));
+        }
+        // Self-heal and rebalance only move what is already counted.
+        if call.caller.pid < 0 {
+            return Verdict::Allow;
+        }
+        let verdict = self.demand(request).and_then(|demand| self.check(policy, request, demand, fresh));
+        match verdict {
+            Ok(verdict) => verdict,
+            // The file is unlinked, or the request is about to fail with its own error.
+            Err(Errno::NOENT | Errno::STALE | Errno::NOTDIR) => Verdict::Allow,
+            Err(errno) => Verdict::Reject(errno),
+        }
+    }
+
+    fn check(
+        &self,
+        policy: &QuotaPolicy,
+        request: &Request<'_>,
+        mut demand: Demand,
+        fresh: &VolumeUsage,
+    ) -> Result<Verdict> {
+        let mut limited: Vec<Limited> = Vec::new();
+        for gfid in &demand.directories {
+            let found: Limited = self.limits(policy, gfid)?;
+            if found.bytes.is_some() || found.objects.is_some() && demand.adds_object {
+                limited.push(found);
+            }
+        }
+        if limited.is_empty() {
+            return Ok(Verdict::Allow);
+        }
+        // Asking for all of them at once keeps one from timing out while another is awaited.
+        let ask = Verdict::Ask(limited.iter().map(|limited| limited.gfid).chain(demand.moved).collect());
+        if let Some(moved) = demand.moved {
+            let Some(usage) = fresh.get(&moved) else { return Ok(ask) };
+            demand.bytes = (*usage)?.bytes;
+        }
+        let mut room: i64 = i64::MAX;
+        for limited in &limited {
+            let usage: Option<Usage> = match fresh.get(&limited.gfid) {
+                Some(usage) => Some((*usage)?),
+                None => self.cached_usage(policy, limited, &demand),
+            };
+            let Some(usage) = usage else { return Ok(ask) };
+            if demand.adds_object && limited.objects.is_some_and(|bounds| objects(usage) >= bounds.hard) {
+                return Err(Errno::DQUOT);
+            }
+            let Some(bounds) = limited.bytes else { continue };
+            room = room.min(bounds.hard.saturating_sub(usage.bytes));
+            if room <= 0 {
+                return Err(Errno::DQUOT);
+            }
+            self.alert(policy, &limited.gfid, bounds.soft, usage.bytes, demand.bytes);
+        }
+        match request {
+            _ if demand.bytes < room => Ok(Verdict::Allow),
+            Request::Write(_) => Ok(Verdict::Shorten(room as u32)),
+            _ => Err(Errno::DQUOT),
+        }
+    }
+
+    fn cached_usage(&self, policy: &QuotaPolicy, limited: &Limited, demand: &Demand) -> Option<Usage> {
+        let cached: Cached = *self.quota.cache.all().get(&limited.gfid)?;
+        let is_close: bool = demand.exceeds_soft_limit(limited, cached.usage);
+        let timeout: Duration = if is_close { policy.hard_timeout } else { policy.soft_timeout };
+        (cached.reported_at.elapsed() < timeout).then_some(cached.usage)
+    }
+
+    /// Logs that a directory crosses its soft limit, or is still above it. The wording is upstream's, for the sake
+    /// of existing log monitors.
+    fn alert(&self, policy: &QuotaPolicy, gfid: &Gfid, soft: i64, used: i64, added: i64) {
+        let total: i64 = used.saturating_add(added);
+        if soft <= 0 || total < soft {
+            return;
+        }
+        let crosses: bool = used < soft;
+        {
+            let mut all = self.quota.cache.all();
+            let Some(cached) = all.get_mut(gfid) else { return };
+            let is_due = |at: Instant| match crosses {
+                true => at < cached.reported_at,
+                false => at.elapsed() >= policy.alert_interval,
+            };
+            if !cached.alerted_at.is_none_or(is_due) {
+                return;
+            }
+            cached.alerted_at = Some(Instant::now());
+        }
+        let path: Vec<u8> = self.tree.path(gfid).unwrap_or_default();
+        let (size, path) = (human_size(total), String::from_utf8_lossy(&path));
+        if crosses {
+            tracing::warn!("Usage crossed soft limit: {size} used by {}", path.escape_debug());
+        } else {
+            tracing::warn!("Usage is above soft limit: {size} used by {}", path.escape_debug());
+        }
+    }
+
+    /// What a request adds. The demand of one that no limit applies to has no directories.
+    fn demand(&self, request: &Request<'_>) -> Result<Demand> {
+        let entry = |parent: &Gfid, bytes: usize| -> Result<Demand> {
+            let directories: Vec<Gfid> = self.ancestry(vec![*parent])?;
+            Ok(Demand { directories, bytes: bytes as i64, adds_object: true, moved: None })
+        };
+        let data = |gfid: &Gfid, bytes: u64| -> Result<Demand> {
+            let directories: Vec<Gfid> = self.ancestry(self.parents_of(gfid)?)?;
+            Ok(Demand { directories, bytes: i64::try_from(bytes).unwrap_or(i64::MAX), ..Demand::default() })
+        };
+        match request {
+            Request::Create(r) if !r.xdata.contains(INTERNAL_FOP) => entry(&r.parent, 0),
+            Request::MkNod(r) if !r.xdata.contains(INTERNAL_FOP) => entry(&r.parent, 0),
+            Request::MkDir(r) if !heals_directory(&r.xdata) => entry(&r.parent, 0),
+            Request::SymLink(r) => entry(&r.parent, r.target.len()),
+            Request::Write(r) => data(&r.gfid, r.size.into()),
+            Request::Fallocate(r) => data(&r.gfid, r.size),
+            Request::ZeroFill(r) => data(&r.gfid, r.size),
+            Request::CopyFileRange(r) => data(&r.to_gfid, r.size.into()),
+            Request::Link(r) => {
+                let parents: Vec<Gfid> = self.parents_of(&r.gfid)?;
+                if parents.contains(&r.new_parent) {
+                    return Ok(Demand::default());
+                }
+                // DHT's own LINK is the first half of a rename. Any other is counted a second time.
+                let left: Vec<Gfid> = if r.xdata.contains(INTERNAL_FOP) { parents } else { Vec::new() };
+                self.demand_of_move(r.gfid, left, r.new_parent)
+            }
+            Request::Rename(r) if r.old_parent != r.new_parent => {
+                let Ok(Some(gfid)) = self.resolve(&r.old_parent, &r.old_name) else {
+                    return Err(Errno::NOENT);
+                };
+                self.demand_of_move(gfid, vec![r.old_parent], r.new_parent)
+            }
+            _ => Ok(Demand::default()),
+        }
+    }
+
+    /// The demand of an inode that leaves the directories `left` for `parent`. Their common ancestors do not grow.
+    fn demand_of_move(&self, gfid: Gfid, left: Vec<Gfid>, parent: Gfid) -> Result<Demand> {
+        let unchanged: Vec<Gfid> = self.ancestry(left)?;
+        let mut directories: Vec<Gfid> = self.ancestry(vec![parent])?;
+        directories.retain(|directory| !unchanged.contains(directory));
+        let object: Object = self.inode(&gfid)?;
+        let stat: Stat = object.stat()?;
+        let bytes: i64 = file_usage(&object, &stat)?.unwrap_or_default().bytes;
+        Ok(Demand { directories, bytes, adds_object: true, moved: is_directory(&stat).then_some(gfid) })
+    }
+
+    fn parents_of(&self, gfid: &Gfid) -> Result<Vec<Gfid>> {
+        let object: Object = self.tree.object(gfid)?;
+        self.parents(&object, gfid, &object.stat()?)
+    }
+
+    /// These directories and their ancestors, each once. A directory comes before its own ancestors.
+    fn ancestry(&self, directories: Vec<Gfid>) -> Result<Vec<Gfid>> {
+        let mut all: Vec<Gfid> = Vec::new();
+        for mut gfid in directories {
+            let known: usize = all.len();
+            while !all[..known].contains(&gfid) {
+                all.push(gfid);
+                if gfid == ROOT {
+                    break;
+                }
+                if all.len() - known > DEPTH_MAX {
+                    return Err(Errno::LOOP);
+                }
+                gfid = self.tree.location(&gfid)?.0;
+            }
+        }
+        Ok(all)
+    }
+
+    /// Reads a directory's limits. Fails with EIO if one is damaged.
+    fn limits(&self, policy: &QuotaPolicy, gfid: &Gfid) -> Result<Limited> {
+        let directory: Object = self.directory(gfid)?.object();
+        let read = |name: &str| -> Result<Option<Bounds>> {
+            let Some(value) = directory.xattr(&quota::versioned(name, policy.version))? else {
+                return Ok(None);
+            };
+            let Limit { hard, soft_percent } = Limit::decode(&value).map_err(|error| {
+                self.warn_of_quota(
+                    gfid,
+                    format_args!("refusing new data, because {name} is damaged: {error}"),
+                );
+                Errno::IO
+            })?;
+            let percent: i64 = if soft_percent < 0 { policy.default_soft_percent } else { soft_percent };
+            let soft: i64 = (i128::from(hard) * i128::from(percent.min(100)) / 100) as i64;
+            Ok((hard > 0).then_some(Bounds { soft, hard }))
+        };
+        Ok(Limited { gfid: *gfid, bytes: read(quota::LIMIT)?, objects: read(quota::LIMIT_OBJECTS)? })
+    }
+
+    /// The nearest directory with a limit in bytes, and that limit, if STATFS is to report it.
+    fn deemed_limit(&self, policy: &QuotaPolicy, request: &StatFsOf<'_>) -> Option<(Gfid, i64)> {
+        let is_ignored: bool = request.xdata.number(quota::IGNORE_DEEM_STATFS).is_some_and(|flag| flag != 0);
+        if !policy.is_enforced || !policy.deems_statfs || is_ignored {
+            return None;
+        }
+        let start: Vec<Gfid> = match self.directory(&request.gfid) {
+            Ok(_) => vec![request.gfid],
+            Err(_) => self.parents_of(&request.gfid).ok()?,
+        };
+        let limit = |gfid: Gfid| Some((gfid, self.limits(policy, &gfid).ok()?.bytes?.hard));
+        self.ancestry(start).ok()?.into_iter().find_map(limit)
+    }
+
+    /// Replaces the disk's size and free space by those of the nearest limit (`deem-statfs`).
+    pub(crate) fn deem_statfs(&self, request: &StatFsOf<'_>, mut disk: StatFs) -> Success<StatFs> {
+        let Some((gfid, hard)) = self.deemed_limit(&self.policy().quota, request) else { return disk.into() };
+        let used: i64 = self.quota.cache.all().get(&gfid).map_or(0, |cached| cached.usage.bytes.max(0));
+        disk.blocks = hard as u64 / disk.bsize.max(1);
+        disk.bfree = disk.blocks.saturating_sub(used as u64 / disk.bsize.max(1));
+        disk.bavail = disk.bfree;
+        Success::with_xdata(disk, Dict::from_iter([(quota::DEEM_STATFS.as_bytes(), Value::Int(1))]))
+    }
+}
+
+fn objects(usage: Usage) -> i64 {
+    usage.files.saturating_add(usage.directories)
+}
+
+fn heals_directory(xdata: &Dict<'_>) -> bool {
+    let flags: Option<&[u8]> = xdata.get(INTERNAL_CONTEXT).and_then(Value::as_bytes);
+    flags.and_then(<[u8]>::first).is_some_and(|flags| flags & 1 != 0)
+}
+
+/// Formats a size as upstream's log does, such as `1.5MB`.
+fn human_size(bytes: i64) -> String {
+    let units = [("PB", 50), ("TB", 40), ("GB", 30), ("MB", 20), ("KB", 10)];
+    match units.into_iter().find(|(_, shift)| bytes >> shift > 0) {
+        Some((unit, shift)) => format!("{:.1}{unit}", bytes as f64 / (1_u64 << shift) as f64),
+        None => format!("{bytes}Bytes"),
+    }
+}

@@ -1,0 +1,47 @@
+//! Tests Lockstep's brick processes among GlusterFS's `glusterd`, `quotad`, client and bricks.
+//!
+//! Each case is a script in `gluster_bricks/` that uses the functions of `stage.sh`. It either compares the two
+//! replicas of a volume, of which each implementation serves one, or does the same work on both in turn.
+
+use std::time::Duration;
+
+use anyhow::ensure;
+use tempfile::TempDir;
+
+use super::gluster_servers::cases::Volumes;
+use super::gluster_servers::{GlusterContext, Implementation, Pool, run_all, scenario};
+use crate::lockstep;
+use crate::scenario::{Scenario, Selection};
+use crate::subprocess::Finished;
+
+/// The time limit for one script, generous enough for a busy machine.
+const SCRIPT_TIMEOUT: Duration = Duration::from_secs(600);
+
+macro_rules! stories {
+    ($(($name:literal, $is_quick:literal),)*) => {
+        &[$(scenario($name, $is_quick, |_| play(include_str!(concat!("gluster_bricks/", $name, ".sh")))),)*]
+    };
+}
+
+const SCENARIOS: &[Scenario<GlusterContext>] =
+    stories![("quota-accounting", true), ("quota-limits", false), ("quota-under-load", false),];
+
+/// Runs the selected scenarios of the `gluster-bricks` suite.
+pub fn run(selection: &Selection) -> anyhow::Result<bool> {
+    run_all(SCENARIOS.iter().collect(), selection, Volumes::of_clients)
+}
+
+fn play(script: &str) -> anyhow::Result<()> {
+    let directory: TempDir = tempfile::tempdir()?;
+    std::fs::write(
+        directory.path().join("story.sh"),
+        [include_str!("gluster_bricks/stage.sh"), script].concat(),
+    )?;
+    std::fs::write(directory.path().join("launch.py"), include_str!("gluster_bricks/launch.py"))?;
+    let line: String = format!("bash {}/story.sh {}", directory.path().display(), lockstep::path().display());
+    let Finished { status, stdout, stderr } =
+        Pool::start(&[Implementation::GlusterFs])?.finish_within(0, &line, SCRIPT_TIMEOUT)?;
+    ensure!(status == Some(0), "status {status:?}\n{stdout}{stderr}");
+    stdout.lines().for_each(|line| println!("    {line}"));
+    Ok(())
+}
