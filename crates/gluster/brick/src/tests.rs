@@ -1,7 +1,7 @@
 //! Tests races and power failures between the creation of a name and the rest of its inode.
 
 use gluster_format::dict::{Dict, Value};
-use gluster_format::fop::{ANONYMOUS_FD, Lookup, MkDir, MkNod, Rename, SymLink, Write};
+use gluster_format::fop::{ANONYMOUS_FD, Lookup, MkDir, MkNod, Rename, SetXattr, SymLink, Write};
 use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, ROOT, brick};
 use rustix::fs::FileType;
@@ -146,4 +146,20 @@ fn migration_does_not_overwrite_client_writes() {
     let request = Lookup { gfid, xdata: xdata_with("glusterfs.clean.writexattr"), ..Lookup::default() };
     assert!(served.lookup(&call, &request).is_ok());
     assert_eq!(write(AVOID_OVERWRITE, b"now"), Ok(()));
+}
+
+/// GlusterFS's rebalance process starts by setting the commit hash, which it sends as a number.
+#[test]
+fn a_number_is_stored_as_decimal_text() {
+    if !is_root("a_number_is_stored_as_decimal_text") {
+        return;
+    }
+    let brick_dir = tempfile::tempdir().expect("a temporary directory");
+    let served = Brick::open(options(&brick_dir), Policy::default()).expect("a brick");
+    let (caller, client) = (Caller::default(), Client::new(ClientId(1)));
+    let name: &str = "trusted.glusterfs.dht.commithash";
+    let values = Dict::from_iter([(name.as_bytes(), Value::Uint(42))]);
+    let request = SetXattr { gfid: ROOT, values, ..SetXattr::default() };
+    assert!(served.setxattr(&Call { caller: &caller, client: &client }, &request).is_ok());
+    assert_eq!(served.tree.root.object().xattr(name), Ok(Some(b"42\0".to_vec())));
 }

@@ -73,8 +73,8 @@ impl Brick {
         let pre = self.attributes(object, gfid)?;
         for (key, value) in &values.pairs {
             let key = std::str::from_utf8(key).map_err(|_| Errno::INVAL)?;
-            let value = value.as_bytes().ok_or(Errno::INVAL)?;
-            self.set_xattr_on(call, object, gfid, key, value, XattrFlags::from_bits_retain(flags))?;
+            let value = value.as_xattr().ok_or(Errno::INVAL)?;
+            self.set_xattr_on(call, object, gfid, key, &value, XattrFlags::from_bits_retain(flags))?;
         }
         let post = self.touch(call, object, gfid, TimeScope::Inode)?;
         // Setting an ACL can change the mode.

@@ -75,6 +75,11 @@ impl<'a> Value<'a> {
         }
     }
 
+    /// The bytes that a brick stores for the value as an xattr. A number becomes decimal text with a NUL.
+    pub fn as_xattr(&self) -> Option<Cow<'_, [u8]>> {
+        (!matches!(self, Self::Iatt(_) | Self::Times(_))).then(|| self.serialized())
+    }
+
     /// The type tag on the wire (`gf_dict_data_type_t`).
     const fn kind(&self) -> u32 {
         match self {
