@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use gluster_format::rpc::Caller;
 
 use crate::ClientId;
-use crate::fd_table::{FdTable, OpenInodes};
+use crate::fd_table::{FdTable, OpenInodes, Opener};
 use crate::leases::PreludeSequencer;
 use crate::subdirectory::MountRoot;
 
@@ -32,6 +32,11 @@ impl Client {
             is_disconnected: Arc::default(),
             root: MountRoot::default(),
         }
+    }
+
+    /// The opener of each of the client's descriptor numbers, or `None` for a free one.
+    pub fn descriptors(&self) -> Vec<Option<Opener>> {
+        self.fd_table.openers()
     }
 
     /// Marks the client as gone and closes its files. The mark comes first, so that a call that resumes after

@@ -13,6 +13,7 @@ use crate::attributes::{self, TimeScope};
 use crate::credentials::CredentialsGuard;
 use crate::disk::Fd;
 use crate::entry_ops::gfid_request;
+use crate::fd_table::{OpenFile, Opener};
 use crate::handle::Directory;
 use crate::object::Object;
 use crate::outcome::{Failure, Outcome};
@@ -69,7 +70,8 @@ impl Brick {
         let attributes = self.touch(call, &Object::Open(Arc::clone(&fd)), gfid, TimeScope::Inode)?;
         let parent_post = self.touch(call, &directory.object(), directory.gfid, TimeScope::Parent)?;
         self.invalidate_others(call.client.id, directory.gfid, UP_TIMES, &parent_post, &[]);
-        let fd = call.client.fd_table.add(gfid, fd, false, &self.open_inodes)?;
+        let opener = Opener { pid: call.caller.pid, flags: request.flags };
+        let fd = call.client.fd_table.add(OpenFile::new(gfid, fd, false, opener), &self.open_inodes)?;
         Ok(Created { attributes, fd, parent_pre, parent_post }.into())
     }
 

@@ -16,6 +16,7 @@ use rustix::io::Errno;
 use crate::attributes::{self, TimeScope};
 use crate::credentials::CredentialsGuard;
 use crate::disk::{Fd, SyncScope};
+use crate::fd_table::{OpenFile, Opener};
 use crate::migration;
 use crate::object::Object;
 use crate::outcome::{Outcome, Success};
@@ -74,7 +75,9 @@ impl Brick {
             inode.open(flags)?
         };
         self.touch_on_open(call, &object, request.gfid)?;
-        let fd = call.client.fd_table.add(request.gfid, fd, false, &self.open_inodes)?;
+        let opener = Opener { pid: call.caller.pid, flags: request.flags };
+        let fd =
+            call.client.fd_table.add(OpenFile::new(request.gfid, fd, false, opener), &self.open_inodes)?;
         Ok(OpenedFd { fd: fd as i64 }.into())
     }
 
@@ -101,7 +104,9 @@ impl Brick {
                 fd
             }
         };
-        let fd = call.client.fd_table.add(request.gfid, fd, true, &self.open_inodes)?;
+        let opener = Opener { pid: call.caller.pid, flags: 0 };
+        let fd =
+            call.client.fd_table.add(OpenFile::new(request.gfid, fd, true, opener), &self.open_inodes)?;
         Ok(OpenedFd { fd: fd as i64 }.into())
     }
 

@@ -20,9 +20,21 @@ pub struct OpenFile {
     pub is_directory: bool,
     /// Serializes the READDIR calls on this open directory, because each moves the descriptor's position.
     pub listing: Mutex<()>,
+    opener: Opener,
+}
+
+/// The process that opened a file on its client, and the flags of open(2).
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub struct Opener {
+    pub pid: i32,
+    pub flags: u32,
 }
 
 impl OpenFile {
+    pub const fn new(gfid: Gfid, fd: Fd, is_directory: bool, opener: Opener) -> Self {
+        Self { gfid, fd, is_directory, listing: Mutex::new(()), opener }
+    }
+
     pub fn object(&self) -> Object {
         Object::Open(Arc::clone(&self.fd))
     }
@@ -88,6 +100,10 @@ impl OpenInodes {
     /// The number of open descriptors on an inode, across all clients.
     pub fn count(&self, gfid: &Gfid) -> usize {
         self.state().by_gfid.get(gfid).map_or(0, Vec::len)
+    }
+
+    pub fn inode_count(&self) -> usize {
+        self.state().by_gfid.len()
     }
 
     pub fn file_count(&self) -> OpenFileCount {
@@ -165,8 +181,8 @@ impl FdTable {
     }
 
     /// Registers an open file under the lowest free number. Fails with EMFILE at the client's limit.
-    pub fn add(&self, gfid: Gfid, fd: Fd, is_directory: bool, opened: &OpenInodes) -> Result<u64> {
-        let file = Arc::new(OpenFile { gfid, fd, is_directory, listing: Mutex::new(()) });
+    pub fn add(&self, file: OpenFile, opened: &OpenInodes) -> Result<u64> {
+        let file = Arc::new(file);
         let mut all = self.all();
         let free = all.iter().position(Option::is_none).unwrap_or(all.len());
         if free == FILES_MAX {
@@ -178,6 +194,11 @@ impl FdTable {
         opened.add(&file);
         all[free] = Some(file);
         Ok(free as u64)
+    }
+
+    /// The opener of each descriptor number, or `None` for a free one.
+    pub fn openers(&self) -> Vec<Option<Opener>> {
+        self.all().iter().map(|file| file.as_ref().map(|file| file.opener)).collect()
     }
 
     /// Looks up a descriptor number or alias. Fails with EBADF if it is not open.

@@ -131,6 +131,11 @@ impl HandleTree {
         self.open().contains(gfid)
     }
 
+    /// The number of directories in the cache, and its capacity.
+    pub fn cache_size(&self) -> (usize, usize) {
+        (self.open().len(), CACHED_DIRECTORIES_MAX.get())
+    }
+
     /// Makes an inode's metadata, including its xattrs, durable.
     pub fn sync_inode(&self, object: &Object) -> Result<()> {
         match object.pin()?.open(OFlags::RDONLY) {

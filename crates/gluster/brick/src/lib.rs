@@ -72,7 +72,7 @@ use write_locks::WriteLocks;
 pub use callback::Upcall;
 pub use client::{Call, Client};
 pub use dispatch::Response;
-pub use fd_table::OpenFileCount;
+pub use fd_table::{OpenFileCount, Opener};
 pub use leases::{CompoundError, TICK};
 pub use locks::{ClientId, Locks, PendingReply};
 pub use policy::{Modes, Policy};
@@ -104,6 +104,15 @@ pub struct Brick {
     quota: Quota,
 }
 
+/// The inodes that a brick holds in memory. It resolves all others on the disk for each request.
+#[derive(Clone, Copy, Debug)]
+pub struct InodeCounts {
+    /// Files and directories that clients have open.
+    pub open: usize,
+    pub cached_directories: usize,
+    pub cached_directories_max: usize,
+}
+
 impl Brick {
     /// The path of the brick's root directory.
     pub fn root_path(&self) -> &std::path::Path {
@@ -117,6 +126,11 @@ impl Brick {
     /// The number of granted and blocked locks of all kinds.
     pub fn lock_count(&self) -> usize {
         self.locks.total()
+    }
+
+    pub fn inode_counts(&self) -> InodeCounts {
+        let (cached_directories, cached_directories_max) = self.tree.cache_size();
+        InodeCounts { open: self.open_inodes.inode_count(), cached_directories, cached_directories_max }
     }
 
     /// Counts the inodes in the heal index, up to `limit`. Reads the index directory from disk.

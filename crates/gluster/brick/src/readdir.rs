@@ -10,7 +10,7 @@ use rustix::fs::FileType;
 use rustix::io::Errno;
 
 use crate::attributes;
-use crate::fd_table::OpenFile;
+use crate::fd_table::{OpenFile, Opener};
 use crate::index::Index;
 use crate::object::Object;
 use crate::outcome::{Outcome, Success};
@@ -82,7 +82,7 @@ impl Brick {
         let directory = object.pin()?;
         let _credentials = crate::credentials::CredentialsGuard::assume(call.caller);
         let fd = directory.open(rustix::fs::OFlags::RDONLY | rustix::fs::OFlags::DIRECTORY)?;
-        Ok(Arc::new(OpenFile { gfid: request.gfid, fd, is_directory: true, listing: ().into() }))
+        Ok(Arc::new(OpenFile::new(request.gfid, fd, true, Opener::default())))
     }
 
     fn kind_of_gfid(&self, name: &[u8]) -> u32 {

@@ -29,6 +29,14 @@ impl<'a> Xdr<'a> for WideUuid {
 
 /// The bit in a brick status request's `cmd` that asks for the list of clients (`GF_CLI_STATUS_CLIENTS`).
 pub const STATUS_CLIENTS: i64 = 2;
+/// Asks for the allocator's statistics (`GF_CLI_STATUS_MEM`).
+pub const STATUS_MEMORY: i64 = 1;
+/// Asks for the sizes of the inode table (`GF_CLI_STATUS_INODE`).
+pub const STATUS_INODES: i64 = 4;
+/// Asks for each client's open files (`GF_CLI_STATUS_FD`).
+pub const STATUS_FDS: i64 = 8;
+/// Asks for the calls that have not been answered yet (`GF_CLI_STATUS_CALLPOOL`).
+pub const STATUS_CALLS: i64 = 0x10;
 
 /// Which profile statistics a brick should report (`gf1_cli_info_op`).
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Deserialize, Serialize)]

@@ -11,6 +11,7 @@ mod hostile;
 mod monitor;
 mod quotad;
 mod report;
+mod status;
 mod throughput;
 mod volfile;
 
@@ -34,6 +35,7 @@ use gluster_rpc::{Connection, Outcome, ProgramTable, Server, Service, TlsConfig}
 
 use access::Origin;
 pub use access::{Access, Squash};
+use status::PendingCalls;
 pub use volfile::Export;
 
 /// The RPC programs that DUMP lists, under upstream's names.
@@ -72,6 +74,7 @@ pub struct Session {
     binding: OnceLock<Binding>,
     /// The highest op-version that the client supports.
     op_version: OnceLock<i64>,
+    pending: PendingCalls,
 }
 
 /// The brick that a client connection selected with SETVOLUME, and what that handshake established about the
@@ -195,6 +198,9 @@ impl BrickService {
     fn send_unblocked(&self, unblocked: Vec<PendingReply>) {
         if let Some(server) = self.server.get().and_then(Weak::upgrade) {
             for PendingReply { client, xid, reply } in unblocked {
+                if let Some(connection) = server.connection(client.0) {
+                    connection.session().pending.end(xid);
+                }
                 server.reply(client.0, xid, &reply);
             }
         }
@@ -281,15 +287,17 @@ impl Service for BrickService {
             client: Client::new(ClientId(connection.id)),
             binding: OnceLock::new(),
             op_version: OnceLock::new(),
+            pending: PendingCalls::default(),
         }
     }
 
     fn call(&self, connection: &Arc<Connection<Session>>, call: &Call<'_>, mut from: Reader<'_>) -> Outcome {
         let (program, version, procedure) = call.procedure;
+        let pending: &PendingCalls = &connection.session().pending;
         let served = match ((program, version), procedure) {
-            (program::FOP, _) => return self.serve_fop(connection, call, from),
+            (program::FOP, _) => return pending.track(call, || self.serve_fop(connection, call, from)),
             _ if call.procedure == lease::COMPOUND => {
-                return self.serve_compound(connection, call, from.rest());
+                return pending.track(call, || self.serve_compound(connection, call, from.rest()));
             }
             (program::BRICK, procedure) if connection.peer.is_none() => {
                 return self.serve_brick_op(procedure, from);

@@ -23,8 +23,12 @@ macro_rules! stories {
     };
 }
 
-const SCENARIOS: &[Scenario<GlusterContext>] =
-    stories![("quota-accounting", true), ("quota-limits", false), ("quota-under-load", false),];
+const SCENARIOS: &[Scenario<GlusterContext>] = stories![
+    ("quota-accounting", true),
+    ("quota-limits", false),
+    ("quota-under-load", false),
+    ("status", true),
+];
 
 /// Runs the selected scenarios of the `gluster-bricks` suite.
 pub fn run(selection: &Selection) -> anyhow::Result<bool> {

@@ -4,14 +4,16 @@ use std::time::SystemTime;
 
 use gluster_brick::TopOp;
 use gluster_format::dict::{Dict, Value};
-use gluster_format::management::{BrickOp, BrickOpReply, InfoOp, STATUS_CLIENTS};
+use gluster_format::management::{
+    BrickOp, BrickOpReply, InfoOp, STATUS_CALLS, STATUS_CLIENTS, STATUS_FDS, STATUS_INODES, STATUS_MEMORY,
+};
 use gluster_format::program::Brick;
 use gluster_format::rpc::AcceptError;
 use gluster_format::xdr::{Reader, Xdr};
 use jiff::Timestamp;
 use rustix::io::Errno;
 
-use super::{BrickService, encode, throughput};
+use super::{BrickService, encode, status, throughput};
 use gluster_rpc::Outcome;
 
 /// Why a brick op failed.
@@ -21,7 +23,7 @@ enum BrickOpError {
     UnknownBrick,
     #[error("the brick is offline")]
     Offline,
-    #[error("only the status of clients is supported")]
+    #[error("a brick reports only its clients, memory, inodes, open files and pending calls")]
     UnsupportedStatus,
     #[error("unknown top operation")]
     UnknownTopOp,
@@ -43,7 +45,7 @@ impl BrickOpError {
 }
 
 impl BrickService {
-    /// Handles a brick op: detaches a brick, clears locks, or reports its clients or its statistics.
+    /// Handles a brick op: detaches a brick, clears locks, or reports its status or its statistics.
     pub(super) fn serve_brick_op(&self, procedure: u32, mut from: Reader<'_>) -> Outcome {
         let Some(operation @ (Brick::Terminate | Brick::XlatorInfo | Brick::XlatorOp | Brick::Status)) =
             Brick::of(procedure)
@@ -54,23 +56,35 @@ impl BrickService {
             Ok(request) => request,
             Err(error) => return Outcome::ProtocolViolation(error.to_string()),
         };
-        let number = self.bricks.iter().position(|entry| entry.export.name.as_bytes() == &*request.name);
+        let input = Dict::deserialize(&request.input).unwrap_or_default();
+        // GlusterFS's `glusterd` names the brick of a status request only in the dictionary.
+        let name: &[u8] = if request.name.is_empty() {
+            input.text("brick-name").unwrap_or_default()
+        } else {
+            &request.name
+        };
+        let number = self.bricks.iter().position(|entry| entry.export.name.as_bytes() == name);
         let outcome = match (number, operation) {
             (None, _) => Err(BrickOpError::UnknownBrick),
             (Some(number), Brick::Terminate) => {
                 self.detach(number);
                 Ok(Dict::default())
             }
-            (Some(number), _) => {
-                let input = Dict::deserialize(&request.input).unwrap_or_default();
-                match (input.number("cmd"), self.bricks[number].brick()) {
-                    (_, None) => Err(BrickOpError::Offline),
-                    (_, Some(brick)) if operation == Brick::XlatorInfo => statistics(&brick, &input),
-                    (_, Some(brick)) if operation == Brick::XlatorOp => self.clear_locks(&brick, &input),
-                    (Some(what), _) if what & STATUS_CLIENTS != 0 => Ok(self.clients(number)),
-                    _ => Err(BrickOpError::UnsupportedStatus),
+            (Some(number), _) => match (input.number("cmd"), self.bricks[number].brick()) {
+                (_, None) => Err(BrickOpError::Offline),
+                (_, Some(brick)) if operation == Brick::XlatorInfo => statistics(&brick, &input),
+                (_, Some(brick)) if operation == Brick::XlatorOp => self.clear_locks(&brick, &input),
+                (Some(what), _) if what & STATUS_CLIENTS != 0 => Ok(self.clients(number)),
+                (Some(what), _) if what & STATUS_MEMORY != 0 => Ok(status::memory()),
+                (Some(what), Some(brick)) if what & STATUS_INODES != 0 => Ok(status::inodes(&brick)),
+                (Some(what), _) if what & STATUS_FDS != 0 => {
+                    Ok(status::descriptors(&self.connections_to(number)))
                 }
-            }
+                (Some(what), _) if what & STATUS_CALLS != 0 => {
+                    Ok(status::calls(&self.connections_to(number)))
+                }
+                _ => Err(BrickOpError::UnsupportedStatus),
+            },
         };
         let reply = match &outcome {
             Ok(output) => BrickOpReply { output: output.serialize().into(), ..BrickOpReply::default() },
