@@ -234,6 +234,7 @@ impl Brick {
             let (key, count) = match &**key {
                 b"glusterfs.inodelk-count" => (&**key, self.locks.inodelk_count(gfid, None)),
                 b"glusterfs.entrylk-count" => (&**key, self.locks.entrylk_count(gfid, None)),
+                b"glusterfs.posixlk-count" => (&**key, self.locks.posix_count(gfid)),
                 b"glusterfs.inodelk-dom-count" => {
                     (&b"glusterfs.inodelk-count"[..], self.locks.inodelk_count(gfid, argument.as_text()))
                 }

@@ -281,6 +281,12 @@ impl Locks {
         }
     }
 
+    /// Counts granted and blocked POSIX locks. GlusterFS's rebalance process migrates a file only if it learns that
+    /// there are none.
+    pub fn posix_count(&self, gfid: &Gfid) -> usize {
+        self.table().inodes.get(gfid).map_or(0, |inode| inode.posix.all().count())
+    }
+
     /// Counts granted and blocked ENTRYLKs that cover `name` (any name if `None`), in the domain that has the
     /// most.
     pub fn entrylk_count(&self, gfid: &Gfid, name: Option<&[u8]>) -> usize {

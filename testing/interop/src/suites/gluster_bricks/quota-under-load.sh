@@ -5,10 +5,12 @@ start b0 b1
 enable_quota
 mkdir -p /mnt/v/d/{left,right}
 quota limit-usage /d 500MB
-cd /mnt/v/d
+mkdir /mnt/ours
+"$lockstep" mount.glusterfs $host:/v /mnt/ours
 writers=()
-for writer in $(seq 24); do
+for writer in $(seq 36); do
     (
+        if [ $writer -le 24 ]; then cd /mnt/v/d; else cd /mnt/ours/d; fi
         for n in 1 2 3 4; do
             fill left/$writer-$n $((writer + n))
             mv left/$writer-$n right/$writer-$((n % 3))
@@ -26,11 +28,17 @@ before=$(used d)
 is_counted d
 [ "$before" = "$(used d)" ]
 
+mkdir /mnt/v/small
+quota limit-usage /small 100KB
+[ "$(outcome dd if=/dev/zero of=/mnt/ours/small/f bs=25k count=5 oflag=sync)" = "Disk quota exceeded" ]
+[ "$(used small)" = "102400 1 1" ]
+await umount /mnt/ours
+
 touch /mnt/stage/ours/b2
 volume add-brick v $host:/srv/b2 force
 await are_online
 volume rebalance v start force
-is_rebalanced() { gluster volume rebalance v status | tee /dev/stderr | grep -c completed; }
+is_rebalanced() { gluster volume rebalance v status | grep -c ' 0  *[0-9]*  *completed'; }
 await is_rebalanced
 [ -n "$(find /srv/b2/d -type f -size +0)" ]
 [ "$before" = "$(used d)" ]
