@@ -18,7 +18,7 @@ pub use crawl::Progress;
 
 use super::answers::Answers;
 use super::brick_lock::BrickLock;
-use super::claims::EVERYTHING;
+use super::claims::{ATTRIBUTES, EVERYTHING};
 use super::eager_lock::{Access, Joined};
 use super::fragment::{self, CONFIG, DATA, DIRTY, METADATA, SIZE, VERSION, counters};
 use super::health::Health;
@@ -88,11 +88,22 @@ impl DisperseSet {
                 && it.version == inode.version()
                 && it.dirty.iter().all(|it| *it <= is_running.into())
         });
-        in_step == self.all() && (is_running || inode.good() == self.all() && inode.journal().is_none())
+        in_step == self.all()
+            && (is_running
+                || inode.good() == self.all() && inode.journal().is_none() && !inode.needs_recovery())
     }
 
-    /// Heals an inode. With `compares_entries`, a directory's entries are compared even if it is in order.
-    async fn heal(self: &Arc<Self>, gfid: Gfid, compares_entries: bool) -> Result<Outcome, Errno> {
+    /// Whether the bricks' metadata differs, as it can without a mark after a power cut.
+    async fn differs_in_metadata(self: &Arc<Self>, gfid: Gfid) -> Result<bool, Errno> {
+        let transaction: Joined = self.join(gfid, ATTRIBUTES, Access::Read).await?;
+        let copies: Vec<(usize, BrickCopy)> = self.copies(&transaction, transaction.good()).await;
+        drop(transaction);
+        self.end_transaction(gfid).await;
+        Ok(copies.iter().any(|(_, copy)| copy.0 != copies[0].1.0))
+    }
+
+    /// Heals an inode. With `is_thorough`, its metadata and entries are compared even if it is in order.
+    async fn heal(self: &Arc<Self>, gfid: Gfid, is_thorough: bool) -> Result<Outcome, Errno> {
         let mut inode: Health = self.survey(gfid).await;
         if !inode.absent().is_empty() && !inode.present().is_empty() {
             self.heal_path(gfid).await?;
@@ -101,7 +112,9 @@ impl DisperseSet {
         if inode.present().is_empty() {
             return Err(if inode.absent().is_empty() { Errno::NOTCONN } else { Errno::STALE });
         }
-        if self.is_in_order(&inode) && !(compares_entries && inode.kind() == DIRECTORY) {
+        if self.is_in_order(&inode)
+            && !(is_thorough && (inode.kind() == DIRECTORY || self.differs_in_metadata(gfid).await?))
+        {
             self.add_dirty(gfid, self.all(), |_| [0; 2]).await;
             return Ok(Outcome::Skipped);
         }

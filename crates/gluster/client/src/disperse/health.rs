@@ -1,5 +1,8 @@
 //! Decides from the bricks' states of an inode which of them are good.
 
+use std::collections::BTreeSet;
+use std::ops::Range;
+
 use gluster_erasure::CHUNK_BYTES;
 
 use super::answers::groups;
@@ -17,12 +20,15 @@ pub struct Health {
     sources: [BrickSet; 2],
     version: [u64; 2],
     size: u64,
+    /// The stripes at the end of a clean file that too few fragments reach, as after a power cut that followed an append.
+    unbacked: Range<u64>,
 }
 
 impl Health {
     /// `fragments` has the state or the error of every brick.
     pub fn new(fragments: Vec<Result<Fragment, Errno>>, data_bricks: usize) -> Self {
-        let mut health = Self { fragments, sources: [BrickSet::NONE; 2], version: [0; 2], size: 0 };
+        let mut health =
+            Self { fragments, sources: [BrickSet::NONE; 2], version: [0; 2], size: 0, unbacked: 0..0 };
         for counter in [DATA, METADATA] {
             (health.version[counter], health.sources[counter]) = health
                 .agree_on_version(counter, data_bricks)
@@ -30,7 +36,8 @@ impl Health {
                 .unwrap_or_default();
         }
         if health.is_file() {
-            (health.size, health.sources[DATA]) = health.agree_on_size(data_bricks).unwrap_or_default();
+            (health.size, health.sources[DATA], health.unbacked) =
+                health.agree_on_size(data_bricks).unwrap_or_default();
         }
         health
     }
@@ -54,14 +61,18 @@ impl Health {
             // Nothing is acknowledged under a version until all its members have it. A member that has not
             // taken the step therefore has the same contents.
             let members: BrickSet = version::members(bricks, stepped)?;
+            let is_origin = |version: u64| version::next(bricks, version, members) == stepped;
+            // A power cut may have undone the first step, which is not flushed.
+            let first: u64 = version::next(bricks, 0, BrickSet::first(bricks));
             let is_behind = |it: &Fragment| {
-                it.has_version && version::next(bricks, it.version[counter], members) == stepped
+                it.has_version
+                    && (is_origin(it.version[counter]) || it.version[counter] == 0 && is_origin(first))
             };
             let behind: BrickSet = self.select(is_behind).intersection(members).intersection(candidates);
             // The members took the step from one version.
-            let origins: usize =
-                versions.iter().filter(|(_, it)| !it.intersection(behind).is_empty()).count();
-            (origins == 1).then(|| (stepped, group.union(behind)))
+            let origins = versions.iter().filter(|(_, it)| !it.intersection(behind).is_empty());
+            let origins: BTreeSet<u64> = origins.map(|(it, _)| if *it == 0 { first } else { *it }).collect();
+            (origins.len() == 1).then(|| (stepped, group.union(behind)))
         };
         let mut choices = versions.iter().copied().chain(versions.iter().filter_map(complete_step));
         choices.find(|(_, group)| group.len() >= data_bricks)
@@ -85,8 +96,9 @@ impl Health {
         is_quiet && !self.good().is_empty() && self.good() != self.present()
     }
 
-    /// Narrows the bricks of the current data version to those with the file's size and whole fragments.
-    fn agree_on_size(&self, data_bricks: usize) -> Option<(u64, BrickSet)> {
+    /// Narrows the bricks of the current data version to those with the file's size and whole fragments. Also
+    /// returns the unbacked stripes.
+    fn agree_on_size(&self, data_bricks: usize) -> Option<(u64, BrickSet, Range<u64>)> {
         let current: BrickSet = self.sources[DATA];
         let is_dirty: bool = self.fragments(current).any(|(_, it)| it.dirty[DATA] != 0);
         let sizes: Vec<(u64, BrickSet)> = groups(self.fragments(current).map(|(brick, it)| (brick, it.size)));
@@ -98,17 +110,22 @@ impl Health {
             _ => return None,
         };
         let stripe_bytes: u64 = (data_bricks * CHUNK_BYTES) as u64;
+        let mut chunks: Vec<u64> =
+            self.fragments(group).map(|(_, it)| it.attributes.size / CHUNK_BYTES as u64).collect();
+        chunks.extend(self.possibly_current().iter().map(|_| u64::MAX));
+        chunks.sort_unstable_by_key(|count| std::cmp::Reverse(*count));
+        let backed: u64 = chunks[data_bricks - 1];
         if is_dirty {
             // A power cut may have taken the end of an unfinished transaction from too many bricks.
-            let mut chunks: Vec<u64> =
-                self.fragments(group).map(|(_, it)| it.attributes.size / CHUNK_BYTES as u64).collect();
-            chunks.extend(self.possibly_current().iter().map(|_| u64::MAX));
-            chunks.sort_unstable_by_key(|count| std::cmp::Reverse(*count));
-            size = size.min(chunks[data_bricks - 1].saturating_mul(stripe_bytes));
+            size = size.min(backed.saturating_mul(stripe_bytes));
         }
-        let length: u64 = size.div_ceil(stripe_bytes) * CHUNK_BYTES as u64;
-        let fits = |it: &Fragment| it.attributes.size == length || is_dirty && it.attributes.size > length;
-        Some((size, self.select(fits).intersection(group))).filter(|(_, whole)| whole.len() >= data_bricks)
+        let stripes: u64 = size.div_ceil(stripe_bytes);
+        let unbacked: Range<u64> = backed.min(stripes)..stripes;
+        let [least, most]: [u64; 2] = [unbacked.start, stripes].map(|count| count * CHUNK_BYTES as u64);
+        let fits = |it: &Fragment| it.attributes.size >= least && (is_dirty || it.attributes.size <= most);
+        let whole: BrickSet = self.select(fits).intersection(group);
+        (whole.len() >= data_bricks && (unbacked.is_empty() || self.possibly_current().is_empty()))
+            .then_some((size, whole, unbacked))
     }
 
     /// The unreachable bricks that the current data version does not show to be stale.
@@ -167,6 +184,10 @@ impl Health {
         self.size
     }
 
+    pub const fn unbacked(&self) -> &Range<u64> {
+        &self.unbacked
+    }
+
     /// The inode's file type.
     pub fn kind(&self) -> u32 {
         let kinds =
@@ -203,7 +224,9 @@ impl Health {
 
     /// Whether a client has left work that must be finished before the inode is used.
     pub fn needs_recovery(&self) -> bool {
-        !self.behind().is_empty() || self.journal().is_some_and(|journal| !journal.extents().is_empty())
+        !self.behind().is_empty()
+            || !self.unbacked.is_empty()
+            || self.journal().is_some_and(|journal| !journal.extents().is_empty())
     }
 
     /// Each brick's state, for the log.
@@ -265,10 +288,14 @@ mod tests {
     }
 
     #[test]
-    fn a_short_fragment_is_stale_and_two_are_damage_unless_a_write_was_unfinished() {
+    fn a_short_fragment_is_stale_and_two_lose_the_end_unless_a_write_was_unfinished() {
         let lengths = |dirty, chunks: [u64; 3]| verdict(chunks.map(|chunks| file(1, 3000, chunks, dirty)));
         assert_eq!(lengths(0, [3, 1, 3]), (3000, vec![0, 2]));
-        assert_eq!(lengths(0, [3, 1, 2]), (0, vec![]));
+        assert_eq!(lengths(0, [3, 1, 2]), (3000, vec![0, 2]));
+        assert_eq!(
+            Health::new([3, 1, 2].map(|chunks| file(1, 3000, chunks, 0)).into(), 2).unbacked(),
+            &(2..3)
+        );
         assert_eq!(lengths(1, [3, 1, 2]), (2048, vec![0, 2]));
         assert_eq!(verdict([file(1, 3000, 3, 1), file(1, 3000, 1, 1), Err(Errno::NOTCONN)]), (0, vec![]));
     }

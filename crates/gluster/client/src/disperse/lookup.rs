@@ -23,6 +23,9 @@ use crate::brick_set::BrickSet;
 use crate::inode::{DIRECTORY, FILE, kind};
 use crate::transport::RawReply;
 
+/// How often a name is looked up while its inode keeps being replaced.
+const LOOKUPS_MAX: usize = 16;
+
 /// The attributes with which a reply to LOOKUP, STAT or the creation of a name begins.
 pub fn attributes_in(reply: &RawReply) -> Result<Iatt, Errno> {
     Ok(reply.decode::<Reply<'_, Attributes>>()?.0.body.attributes)
@@ -41,8 +44,13 @@ impl DisperseSet {
     ) -> Result<RawReply, Errno> {
         let mut lookup: Lookup<'_> = lookup.clone();
         fragment::request_state(&mut lookup.xdata, &self.name);
-        let mut answers: Answers = self.ask_all(caller, lookup.gfid, &Request::Lookup(lookup.clone())).await;
-        if !lookup.name.is_empty() {
+        let request: Request<'_> = Request::Lookup(lookup.clone());
+        if lookup.name.is_empty() {
+            let answers: Answers = self.ask_all(caller, lookup.gfid, &request).await;
+            return self.describe(caller, lookup.gfid, request, answers).await;
+        }
+        for _ in 0..LOOKUPS_MAX {
+            let mut answers: Answers = self.ask_all(caller, lookup.gfid, &request).await;
             let gfid: Gfid = match self.unanimous_name(&answers) {
                 Some(gfid) => gfid?,
                 None => {
@@ -53,12 +61,14 @@ impl DisperseSet {
                         .ok_or(Errno::NOENT)?
                 }
             };
-            lookup = Lookup { gfid, xdata: lookup.xdata, ..Lookup::default() };
-            let described: Result<RawReply, Errno> =
-                self.describe(caller, gfid, Request::Lookup(lookup), answers).await;
-            return described.map_err(|errno| if errno == Errno::STALE { Errno::NOENT } else { errno });
+            let by_gfid = Lookup { gfid, xdata: lookup.xdata.clone(), ..Lookup::default() };
+            match self.describe(caller, gfid, Request::Lookup(by_gfid), answers).await {
+                // The inode has gone meanwhile, and a rename may have given its name to another.
+                Err(Errno::STALE | Errno::NOENT) => {}
+                described => return described,
+            }
         }
-        self.describe(caller, lookup.gfid, Request::Lookup(lookup), answers).await
+        Err(Errno::STALE)
     }
 
     /// The inode that a name refers to, or the lookup's error, unless the bricks disagree. A majority is not

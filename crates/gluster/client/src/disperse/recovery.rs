@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use gluster_format::dict::Dict;
+use gluster_format::rpc::Caller;
 
 use super::DisperseSet;
 use super::answers::Answers;
@@ -26,6 +27,9 @@ impl DisperseSet {
         }
         // Operations then fail with the right error, and a healer can still repair the metadata.
         let Ok(good) = transaction.require(self.data_bricks()) else { return Ok(true) };
+        if !transaction.found().unbacked().is_empty() {
+            return self.tear_unbacked(transaction).await.map(|()| false);
+        }
         let journal: Journal = transaction.contents().journal.clone();
         let mut verdicts: Vec<(Verdict, Fetched, bool)> = Vec::new();
         for extent in journal.extents() {
@@ -62,6 +66,19 @@ impl DisperseSet {
         journal.extents().iter().for_each(|extent| contents.journal.finish(extent.serial));
         contents.needs_flush = true;
         Ok(false)
+    }
+
+    /// Records the stripes that too few fragments reach as torn, so that the rest of the file can be used.
+    async fn tear_unbacked(&self, transaction: &Transaction) -> Result<(), Errno> {
+        let (stripes, size): (Range<u64>, u64) = (transaction.found().unbacked().clone(), transaction.size());
+        let what: String =
+            format!("too few fragments reach bytes {} to {}", stripes.start * self.stripe_bytes(), size - 1);
+        self.report(transaction.gfid(), transaction.good(), &what).await;
+        self.prepare(transaction, Change::Data).await?;
+        transaction.contents().journal.add_torn(stripes);
+        self.store_journal(transaction).await?;
+        let target: Target = self.writable_target(transaction.gfid());
+        self.set_lengths(transaction, &target, &Caller::default(), size).await.map(drop)
     }
 
     /// Gives the bricks that are behind the version and size of the others.

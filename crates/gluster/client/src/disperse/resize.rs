@@ -77,7 +77,7 @@ impl DisperseSet {
     }
 
     /// Gives the fragments the length for a file of `size` bytes.
-    async fn set_lengths(
+    pub(super) async fn set_lengths(
         &self,
         transaction: &Transaction,
         target: &Target,

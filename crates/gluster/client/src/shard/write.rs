@@ -20,15 +20,32 @@ use crate::{Allocation, Errno, Volume};
 /// first.
 const APPENDED_BYTES_MAX: u32 = 4 << 20;
 
+/// A change that creates its shard if that is missing. The caller holds the size lock, or else a concurrent
+/// truncation could leave the shard beyond the end of the file.
+struct Creating<'a>(DataChange<'a>);
+
+impl BlockOperation for Creating<'_> {
+    type Output = PrePost;
+
+    fn creates(&self) -> bool {
+        true
+    }
+
+    async fn run(
+        &self,
+        volume: &Volume,
+        caller: &Caller<'_>,
+        target: DataTarget<'_>,
+    ) -> Result<PrePost, Errno> {
+        self.0.run(volume, caller, target).await
+    }
+}
+
 impl BlockOperation for DataChange<'_> {
     type Output = PrePost;
 
     fn creates(&self) -> bool {
-        match self {
-            Self::Write { .. } => true,
-            Self::Allocate { what, .. } => *what != Allocation::PunchHole,
-            Self::Truncate(_) | Self::Sync { .. } => false,
-        }
+        false
     }
 
     async fn run(
@@ -41,6 +58,15 @@ impl BlockOperation for DataChange<'_> {
         // A brick can still have a removed shard open.
         if target.1.is_none() && done.post.nlink == 0 { Err(Errno::STALE) } else { Ok(done) }
     }
+}
+
+/// What a change has done to a block.
+#[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
+enum Changed {
+    /// The shard does not exist.
+    Nothing,
+    Lengthened,
+    InPlace,
 }
 
 /// What is put into a byte range.
@@ -72,33 +98,36 @@ impl ShardedFile<'_> {
         (s as i64, nsec)
     }
 
-    /// Changes one block. Returns whether that has made it longer.
+    /// Changes one block.
     async fn change_block(
         &self,
         caller: &Caller<'_>,
         index: u64,
-        change: DataChange<'_>,
-    ) -> Result<bool, Errno> {
+        change: impl BlockOperation<Output = PrePost>,
+    ) -> Result<Changed, Errno> {
         let Some((_, PrePost { pre, post })) = self.on_block(caller, index, &change).await? else {
-            return Ok(false);
+            return Ok(Changed::Nothing);
         };
         self.state.note_change(index, post.blocks.wrapping_sub(pre.blocks) as i64, self.now());
-        Ok(post.size > pre.size)
+        Ok(if post.size > pre.size { Changed::Lengthened } else { Changed::InPlace })
     }
 
-    /// Fills a range that lies in blocks which the size already reaches. Returns whether a block has grown.
-    async fn fill(
+    /// Applies a change to each piece of a range that lies in blocks which the size already reaches. Returns the
+    /// least that any block has done.
+    async fn fill<O: BlockOperation<Output = PrePost>>(
         &self,
         caller: &Caller<'_>,
         range: &Range<u64>,
-        contents: Contents<'_>,
-    ) -> Result<bool, Errno> {
-        let change = |piece: Piece| self.change_block(caller, piece.index, contents.of(piece));
-        let (mut pieces, mut has_grown) = (pieces(range.clone(), self.hint.block_size).peekable(), false);
+        change: impl Fn(Piece) -> O,
+    ) -> Result<Changed, Errno> {
+        let change = |piece: Piece| self.change_block(caller, piece.index, change(piece));
+        let (mut pieces, mut least) =
+            (pieces(range.clone(), self.hint.block_size).peekable(), Changed::InPlace);
         while pieces.peek().is_some() {
-            has_grown |= all(join_all(pieces.by_ref().take(PARALLEL_MAX).map(change)).await)?.contains(&true);
+            let batch: Vec<Changed> = all(join_all(pieces.by_ref().take(PARALLEL_MAX).map(&change)).await)?;
+            least = batch.into_iter().fold(least, Changed::min);
         }
-        Ok(has_grown)
+        Ok(least)
     }
 
     /// Fills a range and raises the size to its end.
@@ -117,19 +146,19 @@ impl ShardedFile<'_> {
         self.volume.check_file_lock(&locked.lock)?;
         if let Contents::Space(_) = contents {
             self.grow(locked, (range.end - 1) / block_size * block_size).await?;
-            self.fill(caller, range, contents).await?;
+            self.fill(caller, range, |piece| Creating(contents.of(piece))).await?;
         } else {
             // In order, so that the size never covers bytes that are still to be written.
             for piece in pieces(range.clone(), block_size) {
                 self.grow(locked, piece.index * block_size).await?;
-                self.change_block(caller, piece.index, contents.of(piece)).await?;
+                self.change_block(caller, piece.index, Creating(contents.of(piece))).await?;
             }
         }
         self.grow(locked, range.end).await?;
         self.volume.check_file_lock(&locked.lock)
     }
 
-    /// Fills a range that is not empty. Within the file's size this takes no lock on the base file.
+    /// Fills a range that is not empty. Within the existing shards this takes no lock on the base file.
     async fn put(
         &self,
         caller: &Caller<'_>,
@@ -138,14 +167,14 @@ impl ShardedFile<'_> {
     ) -> Result<Iatt, Errno> {
         let mut is_filled: bool = false;
         if range.end <= self.hint.agreed_size {
-            let (has_grown, base): (Result<bool, Errno>, Result<Base, Errno>) =
-                join(self.fill(caller, &range, contents), self.base()).await;
+            let (changed, base): (Result<Changed, Errno>, Result<Base, Errno>) =
+                join(self.fill(caller, &range, |piece| contents.of(piece)), self.base()).await;
             self.start_timer();
             self.release_if_contended().await;
-            let (has_grown, base): (bool, Base) = (has_grown?, base?);
-            is_filled = range.end <= base.geometry.agreed_size;
+            let (changed, base): (Changed, Base) = (changed?, base?);
+            is_filled = changed != Changed::Nothing && range.end <= base.geometry.agreed_size;
             // A block that grows may just have been cut by a truncation that has yet to store the size.
-            if is_filled && !has_grown {
+            if is_filled && changed == Changed::InPlace {
                 return Ok(self.attributes_of(&base));
             }
         }

@@ -22,7 +22,8 @@ attach ours
 for name in short missing config; do is_right $name; done
 for name in torn shorter versions; do is_refused $name; done
 is_logged torn "bytes $((16 * stripe)) to $((17 * stripe - 1)) contradict"
-is_logged shorter "too few bricks agree"
+is_logged shorter "too few fragments reach bytes $((2 * stripe)) to"
+cmp <(dd if=/mnt/ours/shorter bs=$stripe count=2 iflag=direct status=none) <(head -c $((2 * stripe)) /mnt/model/shorter)
 is_logged versions "too few bricks agree"
 if [ $redundancy = 1 ]; then
     # One spare fragment shows that a stripe is wrong, but not where.

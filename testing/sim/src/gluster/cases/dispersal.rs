@@ -17,3 +17,41 @@ fn one_crawl_heals_a_file_that_is_being_written() {
          c0 Write a w0 w1 w2 w0 w1 w2 w0 w1 w2 w0 w1 w2 w0 w1 w2 w0 w1 w2 w0 w1 w2 w0 w1 w2 &; c2 heal b1 !",
     );
 }
+
+#[test]
+fn a_lost_append_leaves_the_synced_stripes_readable() {
+    check(&dispersed(2, 1), "c0 Write a w0 s; c0 Write a w1 w2; power b0; power b1; power b2");
+}
+
+#[test]
+fn a_file_keeps_a_name_when_each_brick_loses_other_renames() {
+    check(
+        &dispersed(2, 1),
+        "c0 Write a w0 s; sync; c0 Rename a b; c0 Rename b c; power b0; power b1; power b2",
+    );
+}
+
+#[test]
+fn the_root_survives_a_power_cut_after_a_heal() {
+    check(
+        &dispersed(3, 1),
+        "cut b0; c0 Mkdir d; mend; c2 heal b1; c0 Mkdir e; power b0; power b1; power b2; power b3; c1 List !",
+    );
+}
+
+#[test]
+fn an_interrupted_rename_over_a_degraded_file_leaves_a_readable_one() {
+    check(
+        &dispersed(2, 1),
+        "c0 Write a w0; c0 Write b w0; cut b2; c0 Write b w0; mend
+         on c0>b1 Rename: kill c0; c0 Rename a b; c1 Read b !",
+    );
+}
+
+#[test]
+fn a_name_that_is_being_replaced_is_never_missing() {
+    check(
+        &dispersed(2, 1),
+        "c0 Write a w0; c0 Write b w0; c0 Write b w0 w1 w2 &; until c0>b0 Write &; c1 Stat b &; c0 Rename a b",
+    );
+}

@@ -41,3 +41,11 @@ fn the_size_follows_a_migrating_base_file() {
          c0 Write a w1 w2 &; c0 Write b w1 t1 w2 &; c1 Write c w2",
     );
 }
+
+#[test]
+fn a_dead_writer_leaves_no_shard_beyond_a_concurrent_truncation() {
+    check(
+        &sharded(1, Replication::Three),
+        "c0 Write a w2; on c1>b0 MkNod: kill c1; c1 Write a w1 &; c0 Write a t0",
+    );
+}

@@ -48,8 +48,8 @@ impl DisperseSet {
         self.request_heal(ROOT, self.all().difference(BrickSet::one(empty)), true).await
     }
 
-    async fn heal_and_count(self: &Arc<Self>, gfid: Gfid, compares_entries: bool) -> Result<Outcome, Errno> {
-        let outcome: Result<Outcome, Errno> = Box::pin(self.heal(gfid, compares_entries)).await;
+    async fn heal_and_count(self: &Arc<Self>, gfid: Gfid, is_thorough: bool) -> Result<Outcome, Errno> {
+        let outcome: Result<Outcome, Errno> = Box::pin(self.heal(gfid, is_thorough)).await;
         let stats: &mut CrawlStats = &mut locked(&self.progress.0);
         match outcome {
             Ok(Outcome::Healed { copied_bytes }) => {
@@ -111,7 +111,7 @@ impl DisperseSet {
                     entries.extract_if(.., |(_, attributes)| kind(attributes.mode) == DIRECTORY);
                 directories.extend(subdirectories.map(|(_, attributes)| attributes.gfid));
                 let heals =
-                    stream::iter(entries).map(|(_, attributes)| self.heal_and_count(attributes.gfid, false));
+                    stream::iter(entries).map(|(_, attributes)| self.heal_and_count(attributes.gfid, true));
                 heals.buffer_unordered(self.options.concurrent_heals()).count().await;
             }
         }
