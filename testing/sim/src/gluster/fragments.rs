@@ -8,7 +8,7 @@ use gluster_client::Errno;
 use super::MS;
 use super::blocks::BLOCKS;
 use super::disk::{Image, Node};
-use super::history::{Id, Key, NOTHING};
+use super::history::{Id, Key, NOTHING, View};
 use super::mount::Mount;
 use super::replicas::id_of;
 use super::runner::Runner;
@@ -32,11 +32,17 @@ impl World {
         (whole.start..whole.end.min(BLOCKS)).map(move |at| Key::Block(file, at))
     }
 
-    /// Whether a stripe of `blocks` may have too few fragments of any one version: a write to it has failed, or was
-    /// not synced before a power cut.
+    /// Whether a stripe of `blocks` may have too few fragments of any one version: a write to it was interrupted, or
+    /// a power cut came before it, or the growth of the file to it, was synced.
     pub fn may_be_torn(&self, file: Id, blocks: Range<u32>) -> bool {
         let is_uncertain = |key: Key| self.history.has_interrupted_write(key) || self.history.is_exposed(key);
-        self.shape.is_dispersed() && self.had_fault && self.stripe_mates(file, blocks).any(is_uncertain)
+        let may_be_lost = |at: u32| {
+            let covers: Key = Key::Covers(file, at);
+            self.history.is_exposed(covers)
+                && self.history.possible(covers, View::since(self.now)).contains(&NOTHING)
+        };
+        self.shape.is_dispersed()
+            && (blocks.clone().any(may_be_lost) || self.stripe_mates(file, blocks).any(is_uncertain))
     }
 
     /// Whether a power cut may have torn the stripe of a block while no spare fragment was there to show it.

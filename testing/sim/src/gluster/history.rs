@@ -83,6 +83,8 @@ struct Operation {
     is_durable: bool,
     /// A simulated power cut occurred before the operation was durable, so its effect may be lost.
     is_exposed: bool,
+    /// The client lost a connection during the operation, which it may have repeated.
+    is_disturbed: bool,
 }
 
 impl Operation {
@@ -179,6 +181,7 @@ impl History {
             is_acknowledged: false,
             is_durable: false,
             is_exposed: false,
+            is_disturbed: false,
         });
         id
     }
@@ -258,9 +261,15 @@ impl History {
         self.writes(key).any(|(operation, _)| !operation.is_acknowledged)
     }
 
-    /// Whether a write to `key` has failed, or its client has died.
+    /// Records that `client` has lost a connection during its unfinished operations.
+    pub fn disturb(&mut self, client: usize) {
+        let running = self.operations.iter_mut().filter(|it| it.client == client && it.span.end == u64::MAX);
+        running.for_each(|operation| operation.is_disturbed = true);
+    }
+
+    /// Whether a client has lost a connection, or has died, during a write to `key`.
     pub fn has_interrupted_write(&self, key: Key) -> bool {
-        self.writes(key).any(|(operation, _)| !operation.is_acknowledged && operation.span.end != u64::MAX)
+        self.writes(key).any(|(operation, _)| operation.is_disturbed)
     }
 
     /// Whether a truncation that was to cut off the block `key` has failed, or its client has died.

@@ -413,6 +413,7 @@ impl World {
         self.connections[connection].waiting.clear();
         self.connections[connection].session = None;
         self.disturbed.insert(brick);
+        self.history.disturb(client);
         self.links[client].to[brick] = None;
         self.links[client].epoch += 1;
         self.effects.push((client, Effect::Woken));

@@ -93,6 +93,25 @@ impl DisperseSet {
                 || inode.good() == self.all() && inode.journal().is_none() && !inode.needs_recovery())
     }
 
+    /// Whether an inode needs healing, given a survey. A busy inode's bricks differ for a moment with every change,
+    /// so they are then compared under its lock.
+    async fn needs_healing(self: &Arc<Self>, gfid: Gfid, inode: &Health) -> bool {
+        let is_abandoned: bool = inode.locks() == 0 && !inode.select(|it| it.dirty != [0; 2]).is_empty();
+        if self.is_in_order(inode) {
+            return false;
+        }
+        if is_abandoned || inode.present() != self.all() || !inode.healing().is_empty() {
+            return true;
+        }
+        let is_clean: bool = self.join(gfid, ATTRIBUTES, Access::Read).await.is_ok_and(|transaction| {
+            let found: &Health = transaction.found();
+            found.good() == self.all()
+                && found.select(|it| it.dirty != [0; 2] || it.journal.is_some()).is_empty()
+        });
+        self.end_transaction(gfid).await;
+        !is_clean
+    }
+
     /// Whether the bricks' metadata differs, as it can without a mark after a power cut.
     async fn differs_in_metadata(self: &Arc<Self>, gfid: Gfid) -> Result<bool, Errno> {
         let transaction: Joined = self.join(gfid, ATTRIBUTES, Access::Read).await?;
@@ -112,7 +131,7 @@ impl DisperseSet {
         if inode.present().is_empty() {
             return Err(if inode.absent().is_empty() { Errno::NOTCONN } else { Errno::STALE });
         }
-        if self.is_in_order(&inode)
+        if !self.needs_healing(gfid, &inode).await
             && !(is_thorough && (inode.kind() == DIRECTORY || self.differs_in_metadata(gfid).await?))
         {
             self.add_dirty(gfid, self.all(), |_| [0; 2]).await;
@@ -177,6 +196,8 @@ impl DisperseSet {
         if transaction.good() != found.present() {
             return Err(Errno::AGAIN);
         }
+        // Only the dirty mark tells a client to look for leftovers beyond the end of a file.
+        Box::pin(self.trim(&transaction)).await?;
         if transaction.good() == self.all() {
             let subtracted = |brick: usize| {
                 let now: [u64; 2] =

@@ -100,8 +100,16 @@ impl Health {
     /// returns the unbacked stripes.
     fn agree_on_size(&self, data_bricks: usize) -> Option<(u64, BrickSet, Range<u64>)> {
         let current: BrickSet = self.sources[DATA];
-        let is_dirty: bool = self.fragments(current).any(|(_, it)| it.dirty[DATA] != 0);
+        let stripe_bytes: u64 = (data_bricks * CHUNK_BYTES) as u64;
         let sizes: Vec<(u64, BrickSet)> = groups(self.fragments(current).map(|(brick, it)| (brick, it.size)));
+        // A power cut can undo a whole transaction, with its dirty mark, on some bricks. Unlike a damaged
+        // xattr, that leaves no fragment longer than its size says.
+        let is_plausible =
+            |it: &Fragment| it.attributes.size.div_ceil(CHUNK_BYTES as u64) <= it.size.div_ceil(stripe_bytes);
+        let is_half_undone: bool = sizes.first()?.1.len() < data_bricks
+            && self.possibly_current().is_empty()
+            && self.fragments(current).all(|(_, it)| is_plausible(it));
+        let is_dirty: bool = is_half_undone || self.fragments(current).any(|(_, it)| it.dirty[DATA] != 0);
         let (mut size, group): (u64, BrickSet) = match *sizes.first()? {
             (size, group) if group.len() >= data_bricks => (size, group),
             // A change of the size was interrupted. Data is written before the size rises, and cut off after it
@@ -109,7 +117,6 @@ impl Health {
             _ if is_dirty => (sizes.iter().map(|(size, _)| *size).max()?, current),
             _ => return None,
         };
-        let stripe_bytes: u64 = (data_bricks * CHUNK_BYTES) as u64;
         let mut chunks: Vec<u64> =
             self.fragments(group).map(|(_, it)| it.attributes.size / CHUNK_BYTES as u64).collect();
         chunks.extend(self.possibly_current().iter().map(|_| u64::MAX));
@@ -275,6 +282,12 @@ mod tests {
         assert_eq!(verdict([file(6, 10, 1, 1), file(5, 10, 1, 0), down()]), (0, vec![]));
         let by_all = version::next(3, 5, BrickSet::first(3));
         assert_eq!(verdict([file(by_all, 10, 1, 1), file(5, 10, 1, 0), file(7, 10, 1, 0)]), (0, vec![]));
+    }
+
+    #[test]
+    fn sizes_without_a_majority_are_a_lost_transaction_only_if_the_lengths_fit_them() {
+        assert_eq!(verdict([file(1, 3000, 3, 0), file(1, 2000, 2, 0), file(1, 0, 0, 0)]), (2048, vec![0, 1]));
+        assert_eq!(verdict([file(1, 3000, 3, 0), file(1, 2000, 3, 0), file(1, 0, 3, 0)]), (0, vec![]));
     }
 
     #[test]

@@ -92,10 +92,14 @@ impl DisperseSet {
                 };
             let steps: [u64; 2] =
                 [DATA, METADATA].map(|at| difference(at, found.version()[at], fragment.version[at]));
+            let growth: u64 = difference(DATA, found.size(), fragment.size);
             // The brick may be behind in more than its version, so a healer has to compare it with the others.
             let values: Dict<'_> = Dict::from_iter([
-                (DIRTY.as_bytes(), counters(&steps.map(|step| (step != 0).into()))),
-                (SIZE.as_bytes(), counters(&[difference(DATA, found.size(), fragment.size)])),
+                (
+                    DIRTY.as_bytes(),
+                    counters(&[steps[DATA] | growth, steps[METADATA]].map(|it| (it != 0).into())),
+                ),
+                (SIZE.as_bytes(), counters(&[growth])),
                 (VERSION.as_bytes(), counters(&steps)),
             ]);
             let request = |target: &Target, number: usize| target.add(number, values.clone(), flushed());

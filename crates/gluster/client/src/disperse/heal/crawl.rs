@@ -119,11 +119,15 @@ impl DisperseSet {
     }
 
     /// Reports each inode in a brick's index that needs healing.
-    pub async fn heal_info(&self, brick: usize, mut report: impl FnMut(HealEntry)) -> Result<(), Errno> {
+    pub async fn heal_info(
+        self: &Arc<Self>,
+        brick: usize,
+        mut report: impl FnMut(HealEntry),
+    ) -> Result<(), Errno> {
         let healer: &HealerClient = &self.healer(brick);
         let entry = async |gfid: Gfid| {
             let inode: Health = self.survey(gfid).await;
-            if !inode.present().contains(brick) || self.is_in_order(&inode) {
+            if !inode.present().contains(brick) || !self.needs_healing(gfid, &inode).await {
                 return None;
             }
             Some(HealEntry { gfid, path: healer.path(gfid).await, status: HealStatus::Pending })

@@ -46,7 +46,6 @@ impl Sinks {
 impl DisperseSet {
     /// Returns the number of bytes written to sinks.
     pub(super) async fn heal_data(self: &Arc<Self>, gfid: Gfid) -> Result<u64, Errno> {
-        self.trim(&*self.join_unchanged(gfid).await?).await?;
         let transaction: Joined = self.join_unchanged(gfid).await?;
         let mut sinks: Sinks = self.empty_sinks(&transaction).await?;
         let torn: Vec<Range<u64>> = transaction.contents().journal.torn().to_vec();
