@@ -22,7 +22,7 @@ pub const DATA: usize = 0;
 pub const METADATA: usize = 1;
 
 /// The xdata key that asks for the number of locks in a domain, and the key of the answer.
-const LOCKS_IN_DOMAIN: &str = "glusterfs.inodelk-dom-count";
+pub const LOCKS_IN_DOMAIN: &str = "glusterfs.inodelk-dom-count";
 const LOCKS: &str = "glusterfs.inodelk-count";
 
 /// Encodes counters, or differences to add to them.

@@ -42,6 +42,8 @@ enum Outcome {
     Healed {
         copied_bytes: u64,
     },
+    /// Another healer has the inode.
+    Busy,
     /// There is nothing to do, or nothing that can be done now.
     Skipped,
 }
@@ -147,7 +149,7 @@ impl DisperseSet {
         }
         let domain: String = format!("{}:self-heal", self.name);
         let lock: BrickLock = match self.lock_for_healing(gfid, &domain).await {
-            Err(Errno::AGAIN) => return Ok(Outcome::Skipped),
+            Err(Errno::AGAIN) => return Ok(Outcome::Busy),
             lock => lock?,
         };
         let outcome: Result<Outcome, Errno> = self.heal_exclusively(gfid).await;

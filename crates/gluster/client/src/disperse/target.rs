@@ -6,14 +6,18 @@ use std::sync::Arc;
 use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{
-    ANONYMOUS_FD, FGetXattr, FRemoveXattr, FSetAttr, FSetXattr, FStat, FXattrOp, GetXattr, RemoveXattr,
-    Request, SetAttr, SetXattr, Stat, XattrOp,
+    ANONYMOUS_FD, FGetXattr, FRemoveXattr, FSetAttr, FSetXattr, FStat, FXattrOp, GetXattr, Lookup,
+    RemoveXattr, Request, SetAttr, SetXattr, Stat, XattrOp,
 };
 
+use super::fragment::LOCKS_IN_DOMAIN;
 use super::open_files::OpenFile;
 
 /// `GF_XATTROP_ADD_ARRAY64`.
 const ADD_ARRAY64: u32 = 1;
+
+/// The xdata key with which a LOOKUP by gfid also finds a file that is unlinked but still open.
+const UNLINKED_LOOKUP: &str = "unlinked-lookup";
 
 /// The xdata that exempts a request from a brick's reserve of free space.
 fn internal() -> Dict<'static> {
@@ -59,6 +63,13 @@ impl Target {
             other => other,
         };
         match by_gfid {
+            // Upstream's brick answers a STAT with the lock count of the parent.
+            Request::Stat(Stat { gfid, mut xdata })
+                if fd == ANONYMOUS_FD && xdata.contains(LOCKS_IN_DOMAIN) =>
+            {
+                xdata.set(UNLINKED_LOOKUP.as_bytes(), Value::Uint(1));
+                Request::Lookup(Lookup { gfid, xdata, ..Lookup::default() })
+            }
             request if fd == ANONYMOUS_FD => request,
             Request::Stat(Stat { gfid, xdata }) => Request::FStat(FStat { gfid, fd, xdata }),
             Request::SetAttr(SetAttr { gfid, attributes, valid, xdata }) => {

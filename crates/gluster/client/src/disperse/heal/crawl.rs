@@ -19,6 +19,11 @@ use crate::{CrawlStats, Errno, HealEntry, HealStatus};
 /// The number of inodes that `heal info` looks up concurrently.
 const CONCURRENT_LOOKUPS: usize = 16;
 
+/// The most inodes that a crawl tries again because another healer had them, how often, and after what pause.
+const BUSY_MAX: usize = 64;
+const BUSY_ROUNDS: usize = 40;
+const BUSY_PAUSE: Duration = Duration::from_millis(25);
+
 /// The counters of the running or most recent crawl. Only one crawl may run on a set at a time.
 #[derive(Default)]
 pub struct Progress(Mutex<CrawlStats>);
@@ -55,7 +60,7 @@ impl DisperseSet {
             Ok(Outcome::Healed { copied_bytes }) => {
                 (stats.healed, stats.copied_bytes) = (stats.healed + 1, stats.copied_bytes + copied_bytes);
             }
-            Ok(Outcome::Skipped) | Err(Errno::NOENT | Errno::STALE) => {}
+            Ok(Outcome::Busy | Outcome::Skipped) | Err(Errno::NOENT | Errno::STALE) => {}
             Err(_) => stats.failed += 1,
         }
         outcome
@@ -78,12 +83,16 @@ impl DisperseSet {
         let _ = self.heal_and_count(ROOT, false).await;
         let healer: &HealerClient = &self.healer(brick);
         let index: Gfid = healer.index_gfid(PENDING_INDEX).await?;
+        let busy: Mutex<Vec<Gfid>> = Mutex::default();
         let heal = async |name: Vec<u8>| {
             let gfid: Option<Gfid> = Uuid::try_parse_ascii(&name).ok().map(Uuid::into_bytes);
             let Some(gfid) = gfid else { return };
-            let has_failed: bool = self.heal_and_count(gfid, false).await.is_err();
-            if has_failed && self.survey(gfid).await.absent().contains(brick) {
-                healer.remove_internal_entry(index, &name, false).await;
+            match self.heal_and_count(gfid, false).await {
+                Ok(Outcome::Busy) if locked(&busy).len() < BUSY_MAX => locked(&busy).push(gfid),
+                Err(_) if self.survey(gfid).await.absent().contains(brick) => {
+                    healer.remove_internal_entry(index, &name, false).await;
+                }
+                _ => {}
             }
         };
         let mut reader: DirectoryReader = match healer.open_directory(index).await {
@@ -93,7 +102,22 @@ impl DisperseSet {
         while let Some(names) = reader.next_names().await? {
             stream::iter(names).for_each_concurrent(self.options.concurrent_heals(), &heal).await;
         }
+        let busy: Vec<Gfid> = std::mem::take(&mut locked(&busy));
+        self.retry_busy(busy).await;
         Ok(())
+    }
+
+    /// Tries for a while to get the inodes that other healers had. Upstream's mounts start to heal a file again and
+    /// again while they write to it, and never finish.
+    async fn retry_busy(self: &Arc<Self>, mut busy: Vec<Gfid>) {
+        for _ in 0..BUSY_ROUNDS {
+            if busy.is_empty() || self.transport.sleep(BUSY_PAUSE).await.is_err() {
+                return;
+            }
+            for gfid in std::mem::take(&mut busy) {
+                busy.extend((self.heal_and_count(gfid, false).await == Ok(Outcome::Busy)).then_some(gfid));
+            }
+        }
     }
 
     async fn full_crawl(self: &Arc<Self>, brick: usize) -> Result<(), Errno> {
