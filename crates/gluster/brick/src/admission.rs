@@ -1,5 +1,5 @@
-//! Rejects requests that volume options forbid regardless of file permissions: `read-only`, `worm` and
-//! `storage.reserve`.
+//! Rejects requests that volume options forbid regardless of file permissions: `read-only`, `worm`,
+//! `storage.reserve` and `trash`.
 
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{
@@ -18,13 +18,16 @@ use crate::{Brick, Call};
 pub const INTERNAL_FOP: &str = "glusterfs-internal-fop";
 
 impl Brick {
-    /// Returns the errno with which the brick must reject a request because of `read-only`, `worm` or
-    /// `storage.reserve`, if any. Internal clients (negative pid) are never rejected.
+    /// Returns the errno with which the brick must reject a request because of a volume option, if any.
+    /// Internal clients (negative pid) are exempt from `read-only`, `worm` and `storage.reserve`.
     pub(crate) fn rejection(&self, call: &Call<'_>, request: &Request<'_>) -> Option<Errno> {
+        let policy = self.policy();
+        if policy.trash.as_ref().is_some_and(|trash| self.displaces_trash(trash, request)) {
+            return Some(Errno::PERM);
+        }
         if call.caller.pid < 0 {
             return None;
         }
-        let policy = self.policy();
         if policy.is_read_only && violates_read_only(request) || policy.is_worm && violates_worm(request) {
             return Some(Errno::ROFS);
         }

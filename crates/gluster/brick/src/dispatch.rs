@@ -48,16 +48,19 @@ impl Brick {
         request: &Request<'_>,
         payload: &[u8],
     ) -> Response {
-        let arbitrates = self.policy().is_arbiter;
+        let policy = self.policy();
         let mut answer = match self.rejection(call, request) {
             Some(errno) => error_response(request, errno),
             None => {
-                let arbitrated = if arbitrates { self.serve_as_arbiter(call, request) } else { None };
+                if let Some(trash) = &policy.trash {
+                    self.copy_into_trash(trash, call, request);
+                }
+                let arbitrated = if policy.is_arbiter { self.serve_as_arbiter(call, request) } else { None };
                 let dispatch = || self.dispatch(call, xid, request, payload);
                 arbitrated.unwrap_or_else(|| self.with_accounting(request, dispatch))
             }
         };
-        if self.policy().invalidation_timeout.is_some() {
+        if policy.invalidation_timeout.is_some() {
             answer.upcalls.append(&mut self.upcall_registry.take_upcalls());
         }
         answer

@@ -14,6 +14,7 @@ use crate::handle::Directory;
 use crate::migration::is_link_file;
 use crate::object::Object;
 use crate::outcome::{Outcome, Success};
+use crate::trash::TrashLink;
 use crate::upcall::{UP_NLINK_FLAGS, UP_RENAME_FLAGS};
 use crate::{Brick, Call};
 
@@ -234,7 +235,7 @@ impl Brick {
         let directory = self.parent(&request.parent, &request.name)?;
         let pre = self.attributes(&directory.object(), directory.gfid)?;
         let (object, gfid) = self.tree.entry(&directory, &request.name)?;
-        let stat = object.stat()?;
+        let mut stat = object.stat()?;
         if FileType::from_raw_mode(stat.st_mode).is_dir() {
             return Err(Errno::ISDIR.into());
         }
@@ -246,10 +247,16 @@ impl Brick {
         if request.xdata.contains("unlink-only-if-dht-linkto-file") && !is_link_file(&object)? {
             return Err(Errno::BUSY.into());
         }
-        {
+        let kept: Option<TrashLink> = self.link_into_trash(call, &directory, &request.name, &stat);
+        let unlinked: Result<()> = {
             let _credentials = CredentialsGuard::assume(call.caller);
-            directory.fd.unlink(&request.name, AtFlags::empty())?;
+            directory.fd.unlink(&request.name, AtFlags::empty())
+        };
+        if let Err(errno) = unlinked {
+            kept.map_or(Ok(()), TrashLink::discard)?;
+            return Err(errno.into());
         }
+        stat.st_nlink += u64::from(kept.is_some());
         self.after_unlink(&directory, &request.name, gfid, stat.st_nlink)?;
         if let Some(gfid) = gfid.filter(|_| stat.st_nlink > LINKS_OF_ONE_NAME) {
             self.touch(call, &self.inode(&gfid)?, gfid, TimeScope::Inode)?;

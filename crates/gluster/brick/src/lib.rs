@@ -42,6 +42,7 @@ mod striped_locks;
 mod subdirectory;
 #[cfg(test)]
 mod tests;
+mod trash;
 mod upcall;
 mod write_locks;
 mod xattr_fill;
@@ -80,6 +81,7 @@ pub use quota::QuotaPolicy;
 pub use setup::{BrickConfig, SetupError};
 pub use space::Reserve;
 pub use statistics::{TopOp, TopScore};
+pub use trash::TrashPolicy;
 
 /// An open brick: its gfid handles, heal index, open files, locks and leases. Shared by all threads that
 /// serve requests. Each part keeps its state private to its module.

@@ -7,6 +7,7 @@ use crate::Brick;
 use crate::quota::QuotaPolicy;
 use crate::setup::SetupError;
 use crate::space::Reserve;
+use crate::trash::TrashPolicy;
 
 /// The parsed options of upstream's brick-side translators, with upstream's defaults.
 #[derive(Clone, Debug, PartialEq)]
@@ -47,6 +48,9 @@ pub struct Policy {
     /// `update-link-count-parent`: files record their parent directories in `trusted.pgfid` xattrs.
     pub counts_parents: bool,
     pub quota: QuotaPolicy,
+    /// `trash`: deleted and truncated files are kept. The brick changes the trash without recalling leases, so the
+    /// server must not negotiate them.
+    pub trash: Option<TrashPolicy>,
 }
 
 impl Default for Policy {
@@ -69,6 +73,7 @@ impl Default for Policy {
             stores_selinux_labels: false,
             counts_parents: false,
             quota: QuotaPolicy::default(),
+            trash: None,
         }
     }
 }
@@ -120,16 +125,22 @@ impl Brick {
         Arc::clone(&self.policy.0.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Replaces the options, sets the root's owner and rechecks the free space.
+    /// Replaces the options, sets the root's owner, prepares the trash and rechecks the free space.
     ///
     /// # Errors
-    /// If the owner of the root directory cannot be changed.
+    /// If the owner of the root directory cannot be changed, or the trash directory cannot be created or renamed.
     pub fn set_policy(&self, policy: Policy) -> Result<(), SetupError> {
         let (uid, gid) = policy.owner;
         if (uid, gid) != (None, None) {
             self.tree.root.fd.chown(uid, gid).map_err(|errno| {
                 let path = self.config.directory.clone();
                 SetupError::System("cannot change the owner of the brick directory", path, errno)
+            })?;
+        }
+        if let Some(trash) = &policy.trash {
+            self.prepare_trash(trash).map_err(|errno| {
+                let path = self.config.directory.join(&trash.directory);
+                SetupError::System("cannot create or rename the trash directory", path, errno)
             })?;
         }
         *self.policy.0.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(policy);

@@ -126,6 +126,7 @@ impl BrickService {
             options.directory.display(),
             export.name
         );
+        let has_trash: bool = policy.trash.is_some();
         if let Some(brick) = self.bricks[number].brick() {
             brick.set_policy(policy)?;
         }
@@ -133,9 +134,9 @@ impl BrickService {
         export.set_access_policy(Arc::clone(&terms));
         for connection in self.connections_to(number) {
             let Some(binding) = connection.session().binding.get() else { continue };
-            if binding.has_leases && terms.maps_callers() {
+            if binding.has_leases && (terms.maps_callers() || has_trash) {
                 tracing::info!(
-                    "disconnecting client {} at {:?}: leases are unavailable while credentials are mapped",
+                    "disconnecting client {} at {:?}: leases are unavailable with mapped credentials or a trash",
                     connection.id,
                     connection.peer
                 );

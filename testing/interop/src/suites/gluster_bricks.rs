@@ -28,6 +28,7 @@ const SCENARIOS: &[Scenario<GlusterContext>] = stories![
     ("quota-limits", false),
     ("quota-under-load", false),
     ("status", true),
+    ("trash", true),
 ];
 
 /// Runs the selected scenarios of the `gluster-bricks` suite.

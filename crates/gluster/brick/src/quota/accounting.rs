@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
-use gluster_format::Gfid;
 use gluster_format::fop::Request;
-use rustix::fs::{OFlags, Stat};
+use gluster_format::{Gfid, brick};
+use rustix::fs::{OFlags, Stat, XattrFlags};
 use rustix::io::{Errno, Result};
 
 use super::ledger::{self, Ledger, is_directory};
@@ -127,6 +127,11 @@ impl Brick {
         let is_file: bool = !is_directory(&object.stat()?);
         if is_file && policy.counts_parents && (is_new || parents::name_count(&object, &parent.gfid)? == 0) {
             parents::count_name(&object, &parent.gfid, 1)?;
+            // A file in the trash has no gfid2path xattr, because its directory may have had no gfid.
+            let (key, value) = brick::gfid2path(&parent.gfid, name);
+            if object.xattr(&key)?.is_none() {
+                object.set_xattr(&key, &value, XattrFlags::empty())?;
+            }
         }
         match (policy.quota.is_accounted, is_file) {
             (false, _) => Ok(()),

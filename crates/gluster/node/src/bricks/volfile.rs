@@ -5,7 +5,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use gluster_api::Refusal;
-use gluster_brick::{BrickConfig, Modes, Policy, QuotaPolicy, Reserve};
+use gluster_brick::{BrickConfig, Modes, Policy, QuotaPolicy, Reserve, TrashPolicy};
 use gluster_conf::options::{self, ValueType, boolean, seconds, size_bytes};
 use gluster_format::Malformed;
 use gluster_format::rpc::Caller;
@@ -22,6 +22,7 @@ const POSIX: &str = "storage/posix";
 const LOCKS: &str = "features/locks";
 const MARKER: &str = "features/marker";
 const QUOTA: &str = "features/quota";
+const TRASH: &str = "features/trash";
 const UPCALL: &str = "features/upcall";
 
 /// A brick as clients see it when they connect: the name that they ask for, its volume id, and the current
@@ -194,6 +195,7 @@ fn policy(volumes: &[Volume]) -> Result<Policy, VolfileError> {
             && is_on("features/selinux", "selinux").unwrap_or(true),
         counts_parents: is_on(POSIX, "update-link-count-parent").unwrap_or(defaults.counts_parents),
         quota: quota(volumes)?,
+        trash: trash(volumes)?,
     })
 }
 
@@ -234,6 +236,28 @@ fn quota(volumes: &[Volume]) -> Result<QuotaPolicy, VolfileError> {
         alert_interval: time("alert-time")?.unwrap_or(defaults.alert_interval),
         deems_statfs: parsed(volumes, QUOTA, "deem-statfs", boolean)?.unwrap_or(defaults.deems_statfs),
     })
+}
+
+fn trash(volumes: &[Volume]) -> Result<Option<TrashPolicy>, VolfileError> {
+    if parsed(volumes, TRASH, "trash", boolean)? != Some(true) {
+        return Ok(None);
+    }
+    let defaults = TrashPolicy::default();
+    let name = |value: &str| TrashPolicy::accepts_directory(value).then(|| value.to_owned());
+    let bytes = |value: &str| u64::try_from(size_bytes(value)?).ok();
+    let paths =
+        |value: &str| Some(value.split(',').filter(|path| !path.is_empty()).map(str::to_owned).collect());
+    Ok(Some(TrashPolicy {
+        directory: parsed(volumes, TRASH, "trash-dir", name)?.unwrap_or(defaults.directory),
+        file_bytes_max: match parsed(volumes, TRASH, "trash-max-filesize", bytes)? {
+            // `GF_DEFAULT_MAX_FILE_SIZE`
+            Some(0) => 200 << 20,
+            bytes => bytes.unwrap_or(defaults.file_bytes_max),
+        },
+        excluded: parsed(volumes, TRASH, "trash-eliminate-path", paths)?.unwrap_or_default(),
+        keeps_internal: parsed(volumes, TRASH, "trash-internal-op", boolean)?
+            .unwrap_or(defaults.keeps_internal),
+    }))
 }
 
 /// Parses `storage.reserve`: a percentage or a size. A plain number below 100 is a percentage.

@@ -1,0 +1,273 @@
+//! `features/trash`: keeps deleted files, and the contents of truncated ones, below a directory in the brick's root.
+//!
+//! Directories and copies in the trash get no gfid here. A client's first lookup assigns one, and so it is the same on
+//! all bricks.
+
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+
+use gluster_format::fop::{ANONYMOUS_FD, Request};
+use gluster_format::{Gfid, ROOT, brick};
+use rustix::fs::{Access, AtFlags, FileType, Mode, OFlags, Stat, XattrFlags};
+use rustix::io::{Errno, Result};
+
+use crate::admission::has_open_flags;
+use crate::credentials::CredentialsGuard;
+use crate::disk::{EMPTY_PATH, Fd};
+use crate::entry_ops::LINKS_OF_ONE_NAME;
+use crate::handle::{Directory, is_valid_name};
+use crate::object::{Object, Pinned};
+use crate::{Brick, Call, Policy};
+
+const TRASH_GFID: Gfid = 5_u128.to_be_bytes();
+
+/// The subdirectory for what self-heal and rebalance remove.
+const INTERNAL_NAME: &[u8] = b"internal_op";
+const INTERNAL_GFID: Gfid = 6_u128.to_be_bytes();
+
+const ACCESS_ACL: &str = "system.posix_acl_access";
+
+const COPY_BYTES: usize = 1 << 20;
+
+/// How many versions of one file are kept from the same second.
+const VERSIONS_MAX: usize = 1000;
+
+/// The options of `features/trash`, with upstream's defaults.
+#[derive(Clone, Debug, PartialEq)]
+pub struct TrashPolicy {
+    /// `trash-dir`: a name in the brick's root.
+    pub directory: String,
+    /// `trash-max-filesize`: larger files are not kept.
+    pub file_bytes_max: u64,
+    /// `trash-eliminate-path`: directories of the volume whose files are not kept.
+    pub excluded: Vec<String>,
+    /// `trash-internal-op`: what internal clients remove is kept too.
+    pub keeps_internal: bool,
+}
+
+impl Default for TrashPolicy {
+    fn default() -> Self {
+        Self {
+            directory: ".trashcan".into(),
+            file_bytes_max: 5 << 20,
+            excluded: Vec::new(),
+            keeps_internal: false,
+        }
+    }
+}
+
+impl TrashPolicy {
+    /// Whether `name` can be the trash directory.
+    pub fn accepts_directory(name: &str) -> bool {
+        is_valid_name(name.as_bytes()) && name != brick::INTERNAL_DIR
+    }
+
+    /// Whether a request of this caller puts the file in the trash. Only a file's last name does.
+    fn applies_to(&self, call: &Call<'_>, stat: &Stat) -> bool {
+        (call.caller.pid >= 0 || self.keeps_internal)
+            && stat.st_nlink == LINKS_OF_ONE_NAME
+            && stat.st_size as u64 <= self.file_bytes_max
+    }
+
+    /// Whether files are kept from the directory at `path`, which starts and ends with a slash.
+    fn covers(&self, path: &[u8]) -> bool {
+        let is_below = |top: &String| {
+            let mut names = components(path);
+            components(top.as_bytes()).all(|name| names.next() == Some(name))
+        };
+        !is_below(&self.directory) && !self.excluded.iter().any(is_below)
+    }
+}
+
+/// The name that a file has in the trash while its own is being removed.
+pub struct TrashLink {
+    directory: Fd,
+    name: Vec<u8>,
+}
+
+impl TrashLink {
+    /// Takes the file out of the trash again, because its own name could not be removed.
+    pub fn discard(self) -> Result<()> {
+        self.directory.unlink(&self.name, AtFlags::empty())
+    }
+}
+
+impl Brick {
+    /// Creates the trash directories, or renames the existing one to its configured name.
+    pub(crate) fn prepare_trash(&self, policy: &TrashPolicy) -> Result<()> {
+        let (root, name): (&Directory, &[u8]) = (&self.tree.root, policy.directory.as_bytes());
+        match self.tree.directory(&TRASH_GFID).and_then(|_| self.tree.location(&TRASH_GFID)) {
+            Ok((ROOT, old)) if old == name => {}
+            // A rename would replace an empty directory, whose handle would then be left behind.
+            Ok(_) if root.fd.stat(name).is_ok() => return Err(Errno::EXIST),
+            Ok((parent, old)) => {
+                let parent: Arc<Directory> = self.directory(&parent)?;
+                let _guard = self.inode_locks.lock(&TRASH_GFID);
+                self.tree
+                    .move_directory(&TRASH_GFID, (&ROOT, name), || parent.fd.rename(&old, &*root.fd, name))?;
+            }
+            Err(_) => self.make_fixed_directory(root, name, &TRASH_GFID)?,
+        }
+        if policy.keeps_internal && self.tree.directory(&INTERNAL_GFID).is_err() {
+            // The name may belong to a directory that a user made earlier, with a gfid of its own.
+            let gfid: Gfid = self.resolve(&ROOT, name)?.ok_or(Errno::NOENT)?;
+            self.make_fixed_directory(&*self.directory(&gfid)?, INTERNAL_NAME, &INTERNAL_GFID)?;
+        }
+        Ok(())
+    }
+
+    fn make_fixed_directory(&self, parent: &Directory, name: &[u8], gfid: &Gfid) -> Result<()> {
+        let _creation_guard = self.tree.lock_name(parent, name);
+        let (directory, _) = ensure_directory(&parent.fd, name, Mode::from_raw_mode(0o755))?;
+        let directory = Object::Open(directory);
+        if directory.xattr(brick::GFID)?.is_some_and(|own| own != gfid) {
+            return Ok(());
+        }
+        self.tree.add_directory(gfid, &parent.gfid, name)?;
+        directory.set_xattr(brick::GFID, gfid, XattrFlags::empty())
+    }
+
+    /// Whether a request would remove, rename or replace one of the trash's own directories.
+    pub(crate) fn displaces_trash(&self, policy: &TrashPolicy, request: &Request<'_>) -> bool {
+        let is_fixed = |(parent, name): (Gfid, &[u8])| match self.resolve(&parent, name) {
+            Ok(Some(gfid)) => gfid == TRASH_GFID || gfid == INTERNAL_GFID && policy.keeps_internal,
+            _ => false,
+        };
+        matches!(request, Request::RmDir(_) | Request::Rename(_))
+            && request.footprint().is_some_and(|reach| reach.names().any(is_fixed))
+    }
+
+    /// Links a file into the trash before its name is unlinked. The caller may lack the right to rename it there.
+    pub(crate) fn link_into_trash(
+        &self,
+        call: &Call<'_>,
+        parent: &Directory,
+        name: &[u8],
+        stat: &Stat,
+    ) -> Option<TrashLink> {
+        let policy: Arc<Policy> = self.policy();
+        let trash: &TrashPolicy = policy.trash.as_ref().filter(|trash| trash.applies_to(call, stat))?;
+        {
+            let _credentials = CredentialsGuard::assume(call.caller);
+            parent.fd.access(Access::WRITE_OK | Access::EXEC_OK).ok()?;
+        }
+        let link = |directory: &Fd, kept: &[u8]| parent.fd.link(name, &**directory, kept);
+        self.keep(trash, call, (&parent.gfid, name), link)
+    }
+
+    /// Copies a file into the trash if the request is going to cut it.
+    pub(crate) fn copy_into_trash(&self, trash: &TrashPolicy, call: &Call<'_>, request: &Request<'_>) {
+        let Some((file, stat)) = self.file_to_cut(call, request) else { return };
+        let names = self.names(&file, &stat).ok().filter(|_| trash.applies_to(call, &stat));
+        let Some((parent, name)) = names.and_then(|mut names| names.pop()) else { return };
+        let copy = |directory: &Fd, kept: &[u8]| {
+            let copy: Fd = directory.open(b".", OFlags::TMPFILE | OFlags::WRONLY, Mode::RUSR)?;
+            copy_data(&file.pin()?.open(OFlags::RDONLY)?, &copy, stat.st_size as u64)?;
+            copy_permissions(&file, &copy, 0o777)?;
+            copy.link(EMPTY_PATH, &**directory, kept)
+        };
+        self.keep(trash, call, (&parent, &name), copy);
+    }
+
+    /// The regular file that a request makes shorter, if the caller may do so.
+    fn file_to_cut(&self, call: &Call<'_>, request: &Request<'_>) -> Option<(Object, Stat)> {
+        let (fd, gfid, size): (Option<i64>, Gfid, u64) = match request {
+            Request::Truncate(r) => (None, r.gfid, r.offset),
+            Request::FTruncate(r) => (Some(r.fd), r.gfid, r.offset),
+            Request::Open(r) if has_open_flags(r.flags, OFlags::TRUNC) => (None, r.gfid, 0),
+            _ => return None,
+        };
+        let file: Object = self.inode_of_fd(call, fd.unwrap_or(ANONYMOUS_FD), &gfid).ok()?;
+        if fd.is_none() {
+            let inode: Pinned = file.pin().ok()?;
+            let _credentials = CredentialsGuard::assume(call.caller);
+            inode.fd().access(Access::WRITE_OK).ok()?;
+        }
+        let stat: Stat = file.stat().ok()?;
+        (FileType::from_raw_mode(stat.st_mode).is_file() && stat.st_size as u64 > size)
+            .then_some((file, stat))
+    }
+
+    /// Calls `make` with the directory and a free name under which the trash keeps an entry. As in upstream, a
+    /// failure does not stop the request, so that files can be deleted from a full disk.
+    fn keep(
+        &self,
+        trash: &TrashPolicy,
+        call: &Call<'_>,
+        (parent, name): (&Gfid, &[u8]),
+        make: impl Fn(&Fd, &[u8]) -> Result<()>,
+    ) -> Option<TrashLink> {
+        let path: Vec<u8> = self.tree.path(parent).ok().filter(|path| trash.covers(path))?;
+        let stamp: String = jiff::Timestamp::now().strftime("_%F_%H%M%S_+0000").to_string();
+        let kept = self.mirror_directories(trash, call, &path).and_then(|directory| {
+            for version in 0..VERSIONS_MAX {
+                let suffix: String = if version == 0 { String::new() } else { format!(".{version}") };
+                let name: Vec<u8> = [name, stamp.as_bytes(), suffix.as_bytes()].concat();
+                if directory.stat(&name).is_err() {
+                    return make(&directory, &name).map(|()| TrashLink { directory, name });
+                }
+            }
+            Err(Errno::EXIST)
+        });
+        if let Err(errno) = &kept {
+            let file: Vec<u8> = [&path, name].concat();
+            let root = self.root_path().display();
+            tracing::warn!("cannot keep {root}{} in the trash: {errno}", file.escape_ascii());
+        }
+        kept.ok()
+    }
+
+    /// Opens the directory of the trash that stands for the one at `path`. Creates missing directories with the
+    /// permissions of their originals, so that the trash shows a file only to users who could see it before.
+    fn mirror_directories(&self, trash: &TrashPolicy, call: &Call<'_>, path: &[u8]) -> Result<Fd> {
+        let mut original: Fd = Arc::clone(&self.tree.root.fd);
+        let mut mirror: Fd = original.open_directory(trash.directory.as_bytes())?;
+        if call.caller.pid < 0 {
+            mirror = mirror.open_directory(INTERNAL_NAME)?;
+        }
+        for name in components(path) {
+            original = original.open_directory(name)?;
+            let (directory, is_new) = ensure_directory(&mirror, name, Mode::RWXU)?;
+            if is_new {
+                copy_permissions(&Object::Open(Arc::clone(&original)), &directory, 0o7777)?;
+            }
+            mirror = directory;
+        }
+        Ok(mirror)
+    }
+}
+
+fn components(path: &[u8]) -> impl Iterator<Item = &[u8]> {
+    path.split(|&byte| byte == b'/').filter(|name| !name.is_empty())
+}
+
+/// Opens a subdirectory, and tells whether it had to be created.
+fn ensure_directory(parent: &Fd, name: &[u8], mode: Mode) -> Result<(Fd, bool)> {
+    match parent.mkdir(name, mode) {
+        made @ (Ok(()) | Err(Errno::EXIST)) => Ok((parent.open_directory(name)?, made.is_ok())),
+        Err(errno) => Err(errno),
+    }
+}
+
+/// Copies the owner, the access ACL, and the bits of the mode that are in `mask`.
+fn copy_permissions(from: &Object, to: &Fd, mask: u32) -> Result<()> {
+    let stat: Stat = from.stat()?;
+    to.chown(Some(stat.st_uid), Some(stat.st_gid))?;
+    if let Ok(Some(acl)) = from.xattr(ACCESS_ACL) {
+        to.set_xattr(EMPTY_PATH, ACCESS_ACL, &acl, XattrFlags::empty())?;
+    }
+    to.chmod(Mode::from_raw_mode(stat.st_mode & mask))
+}
+
+fn copy_data(from: &Fd, to: &Fd, size: u64) -> Result<()> {
+    let mut offset: u64 = 0;
+    while offset < size {
+        match from.copy(offset, &**to, offset, COPY_BYTES)? {
+            0 => break,
+            copied => offset += copied as u64,
+        }
+    }
+    Ok(())
+}
