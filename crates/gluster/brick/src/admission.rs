@@ -12,7 +12,7 @@ use rustix::io::Errno;
 
 use crate::dispatch::{Response, read_response};
 use crate::outcome::encode_reply;
-use crate::{Brick, Call};
+use crate::{Brick, Call, thin_arbiter};
 
 /// The xdata key that marks an operation that GlusterFS issues internally.
 pub const INTERNAL_FOP: &str = "glusterfs-internal-fop";
@@ -22,6 +22,9 @@ impl Brick {
     /// Internal clients (negative pid) are exempt from `read-only`, `worm` and `storage.reserve`.
     pub(crate) fn rejection(&self, call: &Call<'_>, request: &Request<'_>) -> Option<Errno> {
         let policy = self.policy();
+        if policy.is_thin_arbiter && !thin_arbiter::serves(request) {
+            return Some(Errno::INVAL);
+        }
         if policy.trash.as_ref().is_some_and(|trash| self.displaces_trash(trash, request)) {
             return Some(Errno::PERM);
         }

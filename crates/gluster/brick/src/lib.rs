@@ -42,6 +42,7 @@ mod striped_locks;
 mod subdirectory;
 #[cfg(test)]
 mod tests;
+mod thin_arbiter;
 mod trash;
 mod upcall;
 mod write_locks;

@@ -14,6 +14,8 @@ use crate::trash::TrashPolicy;
 pub struct Policy {
     /// The volfile has `features/arbiter`, so the brick stores no file data.
     pub is_arbiter: bool,
+    /// The volfile has `features/thin-arbiter`, so the brick stores only which replica is stale.
+    pub is_thin_arbiter: bool,
     /// `read-only`: modifying requests fail with EROFS.
     pub is_read_only: bool,
     /// `worm`: existing files cannot be opened for writing, renamed or deleted.
@@ -57,6 +59,7 @@ impl Default for Policy {
     fn default() -> Self {
         Self {
             is_arbiter: false,
+            is_thin_arbiter: false,
             is_read_only: false,
             is_worm: false,
             reserve: Reserve::Percent(1.0),

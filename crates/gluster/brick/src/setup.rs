@@ -37,7 +37,7 @@ const PRIVATE_DIRECTORIES: [(&str, u32); 6] = [
 pub struct BrickConfig {
     /// The absolute path of the brick's root.
     pub directory: PathBuf,
-    /// Must match the root's `trusted.glusterfs.volume-id` xattr.
+    /// Must match the root's `trusted.glusterfs.volume-id` xattr. Nil for a thin arbiter, which belongs to no volume.
     pub volume_id: Uuid,
     /// The volume's name, which is part of the names of the AFR changelog xattrs.
     pub volume: String,
@@ -130,6 +130,7 @@ impl Brick {
             |error| SetupError::System("cannot read or write extended attributes", path.to_owned(), error);
         let own = config.volume_id.as_bytes();
         match root.xattr(brick::VOLUME_ID).map_err(system)? {
+            None if config.volume_id.is_nil() => {}
             None => root.set_xattr(brick::VOLUME_ID, own, XattrFlags::CREATE).map_err(system)?,
             Some(id) if id == own => {}
             Some(id) => {

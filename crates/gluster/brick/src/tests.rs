@@ -1,7 +1,7 @@
 //! Tests races and power failures between the creation of a name and the rest of its inode.
 
 use gluster_format::dict::{Dict, Value};
-use gluster_format::fop::{ANONYMOUS_FD, Lookup, MkDir, MkNod, Rename, SetXattr, SymLink, Write};
+use gluster_format::fop::{ANONYMOUS_FD, Lookup, MkDir, MkNod, Rename, SetXattr, SymLink, Write, XattrOp};
 use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, ROOT, brick};
 use rustix::fs::FileType;
@@ -162,4 +162,31 @@ fn a_number_is_stored_as_decimal_text() {
     let request = SetXattr { gfid: ROOT, values, ..SetXattr::default() };
     assert!(served.setxattr(&Call { caller: &caller, client: &client }, &request).is_ok());
     assert_eq!(served.tree.root.object().xattr(name), Ok(Some(b"42\0".to_vec())));
+}
+
+#[test]
+fn a_thin_arbiter_never_blames_both_bricks() {
+    if !is_root("a_thin_arbiter_never_blames_both_bricks") {
+        return;
+    }
+    let brick_dir = tempfile::tempdir().expect("a temporary directory");
+    let config = BrickConfig { volume_id: Uuid::nil(), ..options(&brick_dir) };
+    let served = Brick::open(config, Policy { is_thin_arbiter: true, ..Policy::default() }).expect("a brick");
+    let (caller, client) = (Caller::default(), Client::new(ClientId(1)));
+    let add = |first: i32, second: i32| {
+        let counter = |count: i32| Value::Binary(count.to_be_bytes().to_vec().into());
+        let values = Dict::from_iter([
+            (&b"trusted.afr.w-client-0"[..], counter(first)),
+            (b"trusted.afr.w-client-1", counter(second)),
+        ]);
+        let request = XattrOp { gfid: ROOT, values, ..XattrOp::default() };
+        served
+            .xattrop(&Call { caller: &caller, client: &client }, &request)
+            .map(drop)
+            .map_err(|failed| failed.errno)
+    };
+    let refused = Err(Errno::INVAL);
+    assert_eq!([add(1, 1), add(1, 0), add(0, 1), add(0, 0)], [refused, Ok(()), refused, Ok(())]);
+    assert_eq!([add(-1, 0), add(0, 1)], [Ok(()), Ok(())]);
+    assert_eq!(served.tree.root.object().xattr(brick::VOLUME_ID), Ok(None));
 }

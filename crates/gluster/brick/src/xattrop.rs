@@ -10,7 +10,7 @@ use rustix::io::{Errno, Result};
 use crate::object::Object;
 use crate::outcome::{Outcome, Success};
 use crate::upcall::UP_INVAL_ATTR;
-use crate::{Brick, Call};
+use crate::{Brick, Call, thin_arbiter};
 
 /// Values of `gf_xattrop_flags_t`.
 const ADD_ARRAY: u32 = 0;
@@ -42,6 +42,10 @@ impl Brick {
         request_xdata: &Dict<'_>,
     ) -> Outcome<Values<'static>> {
         let guard = self.inode_locks.lock(&gfid);
+        let is_thin_arbiter: bool = self.policy().is_thin_arbiter;
+        if is_thin_arbiter {
+            thin_arbiter::check_blame(object, changes)?;
+        }
         let is_indexed = operation == ADD_ARRAY || operation == ADD_ARRAY64;
         // Index first: a crash in between then leaves a stale entry instead of a missing one.
         if is_indexed {
@@ -67,6 +71,10 @@ impl Brick {
                 // power failure, the other brick's stale copy would look just as good.
                 self.tree.sync_inode(object)?;
                 self.invalidate_others(call.client.id, gfid, UP_INVAL_ATTR, &Iatt::default(), &[]);
+            } else if is_thin_arbiter {
+                // Nothing else records which replica is stale. The file may be new, so its name must last too.
+                self.tree.sync_inode(object)?;
+                self.tree.sync_inode(&self.tree.root.object())?;
             } else if request_xdata.contains(brick::SYNC_XATTROP) {
                 self.tree.sync_inode(object)?;
             }

@@ -29,6 +29,7 @@ const SCENARIOS: &[Scenario<GlusterContext>] = stories![
     ("quota-under-load", false),
     ("status", true),
     ("trash", true),
+    ("thin-arbiter", false),
 ];
 
 /// Runs the selected scenarios of the `gluster-bricks` suite.

@@ -51,8 +51,14 @@ impl Access {
             };
             self.logins.iter().any(knows)
         };
-        let login: Option<(&[u8], &[u8])> = credentials(handshake);
+        let login: Option<(&[u8], &[u8])> = self.login(handshake);
         login.is_none_or(is_known) && self.admits_from(origin, login.is_some(), subdirectory(handshake))
+    }
+
+    /// The user and password that the client sends, unless the brick has no logins. A thin arbiter has none, but the
+    /// clients on a pool's servers send it those of their volume.
+    pub fn login<'h>(&self, handshake: &'h Dict<'_>) -> Option<(&'h [u8], &'h [u8])> {
+        credentials(handshake).filter(|_| !self.logins.is_empty())
     }
 
     /// Whether a client may mount `directory`. With TLS it must be on the list of names, if there is one, and then
@@ -85,7 +91,7 @@ impl Access {
 }
 
 /// The user name and password in a SETVOLUME, if it has both.
-pub fn credentials<'a>(handshake: &'a Dict<'_>) -> Option<(&'a [u8], &'a [u8])> {
+fn credentials<'a>(handshake: &'a Dict<'_>) -> Option<(&'a [u8], &'a [u8])> {
     handshake.text("username").zip(handshake.text("password"))
 }
 

@@ -8,6 +8,7 @@ use gluster_format::dict::{Dict, Value};
 use gluster_format::handshake::{MOUNT_ID_KEY, SetVolume, SetVolumeReply};
 use gluster_format::lease;
 use rustix::io::Errno;
+use uuid::Uuid;
 
 use gluster_rpc::Connection;
 
@@ -58,20 +59,29 @@ impl BrickService {
                 if let Some(mount) = handshake.number(MOUNT_ID_KEY) {
                     binding.brick.identify(&session.client, mount as u64);
                 }
-                let id = self.bricks[binding.number].export.volume_id.to_string();
+                let id: Uuid = self.bricks[binding.number].export.volume_id;
+                let id = (!id.is_nil()).then(|| ("volume-id", Value::text(id.to_string())));
                 let agreed = binding.has_leases.then_some((lease::FEATURE_KEY, Value::Int(1)));
                 let _ = session.binding.set(binding);
                 let _ = session.op_version.set(handshake.number("opversion").unwrap_or_default());
                 connection.is_identified.store(true, Ordering::Release);
                 let pairs = [
                     ("child_up", Value::Int(1)),
-                    ("volume-id", Value::text(id)),
                     ("ERROR", Value::text("Success")),
                     ("process-uuid", Value::text(&self.process)),
                     ("clnt-lk-version", Value::Uint(0)),
                     ("transport-ptr", Value::Uint(connection.id)),
                 ];
-                (0, 0, pairs.into_iter().chain(agreed).map(|(key, value)| (key.as_bytes(), value)).collect())
+                (
+                    0,
+                    0,
+                    pairs
+                        .into_iter()
+                        .chain(id)
+                        .chain(agreed)
+                        .map(|(key, value)| (key.as_bytes(), value))
+                        .collect(),
+                )
             }
             Err(reason) => {
                 tracing::warn!("client at {:?} was denied access: {reason}", connection.peer);
@@ -101,7 +111,8 @@ impl BrickService {
             return Err(SetVolumeError::NoProcessUuid);
         }
         let id = served.volume_id.to_string();
-        if handshake.text("volume-id").is_some_and(|other| other != id.as_bytes()) {
+        let is_thin_arbiter: bool = served.volume_id.is_nil();
+        if !is_thin_arbiter && handshake.text("volume-id").is_some_and(|other| other != id.as_bytes()) {
             return Err(SetVolumeError::OtherVolume);
         }
         let (policy, origin): (Arc<AccessPolicy>, Origin) = (served.access_policy(), Origin::of(connection));
@@ -125,11 +136,12 @@ impl BrickService {
         let has_leases = handshake.contains(lease::FEATURE_KEY)
             && !policy.maps_callers()
             && is_whole
-            && brick.policy().trash.is_none();
+            && brick.policy().trash.is_none()
+            && !is_thin_arbiter;
         Ok(Binding {
             number,
             brick,
-            is_trusted: access::credentials(handshake).is_some(),
+            is_trusted: policy.access.login(handshake).is_some(),
             has_leases,
             directory,
         })

@@ -22,6 +22,7 @@ const POSIX: &str = "storage/posix";
 const LOCKS: &str = "features/locks";
 const MARKER: &str = "features/marker";
 const QUOTA: &str = "features/quota";
+const THIN_ARBITER: &str = "features/thin-arbiter";
 const TRASH: &str = "features/trash";
 const UPCALL: &str = "features/upcall";
 
@@ -31,6 +32,7 @@ const UPCALL: &str = "features/upcall";
 pub struct Export {
     /// The `remote-subvolume` that clients ask for, which is the brick's path.
     pub name: String,
+    /// Nil for a thin arbiter, which serves any volume.
     pub volume_id: Uuid,
     access_policy: RwLock<Arc<AccessPolicy>>,
 }
@@ -102,7 +104,10 @@ impl Export {
         let posix = find(POSIX).ok_or(VolfileError::Missing("a volume of type storage/posix"))?;
         let server = find(SERVER).ok_or(VolfileError::Missing("a volume of type protocol/server"))?;
         let directory = posix.get("directory").ok_or(VolfileError::Missing("`option directory`"))?;
-        let id = posix.get("volume-id").and_then(|id| Uuid::try_parse(id).ok());
+        let id = match find(THIN_ARBITER) {
+            Some(_) => Some(Uuid::nil()),
+            None => posix.get("volume-id").and_then(|id| Uuid::try_parse(id).ok()).filter(|id| !id.is_nil()),
+        };
         let volume_id = id.ok_or(VolfileError::Missing("`option volume-id` with a UUID"))?;
         let name =
             server.subvolumes.first().ok_or(VolfileError::Missing("a subvolume of protocol/server"))?;
@@ -178,6 +183,7 @@ fn policy(volumes: &[Volume]) -> Result<Policy, VolfileError> {
     let cached_for = time(UPCALL, "cache-invalidation-timeout", Duration::from_secs(60));
     Ok(Policy {
         is_arbiter: volumes.iter().any(|volume| volume.kind == "features/arbiter"),
+        is_thin_arbiter: volumes.iter().any(|volume| volume.kind == THIN_ARBITER),
         is_read_only: is_on("features/read-only", "read-only").unwrap_or(defaults.is_read_only),
         is_worm: is_on("features/worm", "worm").unwrap_or(defaults.is_worm),
         reserve: get(POSIX, "reserve").and_then(reserve).unwrap_or(defaults.reserve),
