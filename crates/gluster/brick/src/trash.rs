@@ -1,7 +1,7 @@
 //! `features/trash`: keeps deleted files, and the contents of truncated ones, below a directory in the brick's root.
 //!
-//! Directories and copies in the trash get no gfid here. A client's first lookup assigns one, and so it is the same on
-//! all bricks.
+//! Bricks do this without a client, yet their names and gfids must agree. A directory gets its gfid from a client's
+//! first lookup, as in upstream. A name has the client's time, and a copy's gfid is derived from that name.
 
 #[cfg(test)]
 mod tests;
@@ -10,8 +10,11 @@ use std::sync::Arc;
 
 use gluster_format::fop::{ANONYMOUS_FD, Request};
 use gluster_format::{Gfid, ROOT, brick};
+use jiff::Timestamp;
 use rustix::fs::{Access, AtFlags, FileType, Mode, OFlags, Stat, XattrFlags};
 use rustix::io::{Errno, Result};
+use sha2::{Digest, Sha256};
+use uuid::Builder;
 
 use crate::admission::has_open_flags;
 use crate::credentials::CredentialsGuard;
@@ -28,6 +31,9 @@ const INTERNAL_NAME: &[u8] = b"internal_op";
 const INTERNAL_GFID: Gfid = 6_u128.to_be_bytes();
 
 const ACCESS_ACL: &str = "system.posix_acl_access";
+
+/// The xattrs of a fragment and of a sharded file. A brick has only a part of such a file, so a copy would be useless.
+const PARTIAL_FILE_MARKS: [&str; 2] = ["trusted.ec.config", "trusted.glusterfs.shard.block-size"];
 
 const COPY_BYTES: usize = 1 << 20;
 
@@ -159,20 +165,30 @@ impl Brick {
 
     /// Copies a file into the trash if the request is going to cut it.
     pub(crate) fn copy_into_trash(&self, trash: &TrashPolicy, call: &Call<'_>, request: &Request<'_>) {
-        let Some((file, stat)) = self.file_to_cut(call, request) else { return };
+        let Some((gfid, file, stat)) = self.file_to_cut(call, request) else { return };
+        if PARTIAL_FILE_MARKS.iter().any(|mark| matches!(file.xattr(mark), Ok(Some(_)))) {
+            return;
+        }
         let names = self.names(&file, &stat).ok().filter(|_| trash.applies_to(call, &stat));
         let Some((parent, name)) = names.and_then(|mut names| names.pop()) else { return };
         let copy = |directory: &Fd, kept: &[u8]| {
             let copy: Fd = directory.open(b".", OFlags::TMPFILE | OFlags::WRONLY, Mode::RUSR)?;
             copy_data(&file.pin()?.open(OFlags::RDONLY)?, &copy, stat.st_size as u64)?;
             copy_permissions(&file, &copy, 0o777)?;
-            copy.link(EMPTY_PATH, &**directory, kept)
+            // GlusterFS's client hangs on a file without a gfid that is not on the brick to which its name hashes.
+            let digest = Sha256::new().chain_update(gfid).chain_update(kept).finalize();
+            let gfid: Gfid =
+                Builder::from_random_bytes(std::array::from_fn(|at| digest[at])).into_uuid().into_bytes();
+            copy.set_xattr(EMPTY_PATH, brick::GFID, &gfid, XattrFlags::CREATE)?;
+            let copy: Pinned = Object::Open(copy).pin()?;
+            self.tree.add_file(&gfid, &copy)?;
+            copy.link(directory, kept).or_else(|errno| self.tree.remove(&gfid).and(Err(errno)))
         };
         self.keep(trash, call, (&parent, &name), copy);
     }
 
     /// The regular file that a request makes shorter, if the caller may do so.
-    fn file_to_cut(&self, call: &Call<'_>, request: &Request<'_>) -> Option<(Object, Stat)> {
+    fn file_to_cut(&self, call: &Call<'_>, request: &Request<'_>) -> Option<(Gfid, Object, Stat)> {
         let (fd, gfid, size): (Option<i64>, Gfid, u64) = match request {
             Request::Truncate(r) => (None, r.gfid, r.offset),
             Request::FTruncate(r) => (Some(r.fd), r.gfid, r.offset),
@@ -187,7 +203,7 @@ impl Brick {
         }
         let stat: Stat = file.stat().ok()?;
         (FileType::from_raw_mode(stat.st_mode).is_file() && stat.st_size as u64 > size)
-            .then_some((file, stat))
+            .then_some((gfid, file, stat))
     }
 
     /// Calls `make` with the directory and a free name under which the trash keeps an entry. As in upstream, a
@@ -200,7 +216,10 @@ impl Brick {
         make: impl Fn(&Fd, &[u8]) -> Result<()>,
     ) -> Option<TrashLink> {
         let path: Vec<u8> = self.tree.path(parent).ok().filter(|path| trash.covers(path))?;
-        let stamp: String = jiff::Timestamp::now().strftime("_%F_%H%M%S_+0000").to_string();
+        let sent: Option<i64> = call.caller.time.map(|time| time.s as i64).filter(|&second| second > 0);
+        let time: Timestamp =
+            sent.and_then(|second| Timestamp::from_second(second).ok()).unwrap_or_else(Timestamp::now);
+        let stamp: String = time.strftime("_%F_%H%M%S_+0000").to_string();
         let kept = self.mirror_directories(trash, call, &path).and_then(|directory| {
             for version in 0..VERSIONS_MAX {
                 let suffix: String = if version == 0 { String::new() } else { format!(".{version}") };

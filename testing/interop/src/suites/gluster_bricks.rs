@@ -28,7 +28,8 @@ const SCENARIOS: &[Scenario<GlusterContext>] = stories![
     ("quota-limits", false),
     ("quota-under-load", false),
     ("status", true),
-    ("trash", true),
+    ("trash", false),
+    ("trash-on-ours", true),
     ("thin-arbiter", false),
 ];
 

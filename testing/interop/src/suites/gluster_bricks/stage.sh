@@ -12,7 +12,7 @@ mount --bind /mnt/stage/launch.py /usr/sbin/glusterfsd
 cd /
 
 show_logs() {
-    for log in /var/log/glusterfs/{mnt-v,quotad,v-rebalance,bricks/*}.log; do
+    for log in /var/log/glusterfs/{glusterd,mnt-v,quotad,v-rebalance,bricks/*}.log; do
         if [ -f $log ]; then echo "== $log"; awk '/\] [EWCA] |WARN|ERROR/' $log | tail -n 3 | cut -c1-250; fi
     done
 }
@@ -107,3 +107,6 @@ is_counted() { # DIRECTORY: the volume counts what is there. The tree must have 
         awk '$1 == "d" { d++ } $1 == "f" { f++; b += int(($2 + 511) / 512) * 512 } END { print b + 0, f + 0, d }')
     diff <(echo $there) <(used $1)
 }
+
+# Sorts a listing of the trash, without the time in its names.
+untimed() { sed -E 's/_[0-9]{4}-[0-9]{2}-[0-9]{2}_[0-9]{6}_\+0000/_TIME/' | sort; }

@@ -32,10 +32,10 @@ translator() { # NAME TYPE CHILD [OPTION…]
 start_arbiter() { # IMPLEMENTATION
     local common="-f /mnt/ta.vol -l /var/log/glusterfs/bricks/ta.log"
     if [ $1 = ours ]; then
-        ip netns exec arbiter "$lockstep" glusterfsd $common --listen 0.0.0.0:24007 &
+        ip netns exec arbiter "$lockstep" glusterfsd $common --listen 0.0.0.0:24007 &>/mnt/ta.out &
     else
         ip netns exec arbiter /mnt/stage/glusterfsd $common -N --volfile-id ta \
-            --xlator-option ta-server.transport.socket.listen-port=24007 &
+            --xlator-option ta-server.transport.socket.listen-port=24007 &>/mnt/ta.out &
     fi
     arbiter=$!
     await bash -c ': </dev/tcp/192.168.75.2/24007'
@@ -55,7 +55,9 @@ append() { echo "$1: $(outcome dd if=/dev/zero of=/mnt/v/file bs=1k count=1 ofla
 story() { # FIRST SECOND: the arbiter's implementation before and after the takeover
     mkdir -p /srv/ta/.glusterfs/indices
     start_arbiter $1
-    volume create v replica 2 thin-arbiter 1 $host:/srv/b{0,1} 192.168.75.2:/srv/ta force
+    # GlusterFS's CLI appends the arbiter's name to uninitialized memory, so malloc(3) has to return zeros.
+    GLIBC_TUNABLES=glibc.malloc.tcache_count=0:glibc.malloc.perturb=255 \
+        volume create v replica 2 thin-arbiter 1 $host:/srv/b{0,1} 192.168.75.2:/srv/ta force
     volume set v write-behind off cluster.self-heal-daemon off
     start
     await has_connections 3

@@ -1,8 +1,8 @@
 # Both implementations' bricks keep the same files in the trash, and each continues with the other's trash.
-untimed() { sed -E 's/_[0-9]{4}-[0-9]{2}-[0-9]{2}_[0-9]{6}_\+0000/_TIME/' | sort; }
 describe() { # TRASH
     cd /mnt/v
-    # The first listing has the clients assign gfids.
+    # The first lookup assigns a gfid, but GlusterFS's bricks refuse that in an inode's first second.
+    sleep 2
     ls -lR $1 >/dev/null
     find $1 ! -type d -printf '%p %y %m %U %G %n %s\n' -o -printf '%p %m %U %G\n' | untimed
     find $1 -type f -exec md5sum {} + | untimed
@@ -14,16 +14,13 @@ first() {
     cd /mnt/v
     mkdir -p a/b scratch
     install -d -o 1000 -g 1000 -m 750 home
-    for name in top a/b/deep a/cut a/grown a/linked a/replaced a/new scratch/gone; do seq 2000 >$name; done
+    for name in top a/b/deep a/kept a/linked a/replaced a/new scratch/gone; do seq 2000 >$name; done
     as_user sh -c 'echo mine >home/file; rm home/file'
-    echo "as another user: $(outcome as_user rm -f a/grown)"
+    echo "as another user: $(outcome as_user rm -f a/kept)"
     fill a/large 100
     ln a/linked a/other
     ln -s nowhere a/symlink
-    chmod 640 a/cut
     rm top a/b/deep a/large a/linked a/symlink scratch/gone
-    truncate -s 10 a/cut
-    truncate -s 20000 a/grown
     mv a/new a/replaced
     describe .trashcan
     echo "rename the trash: $(outcome mv .trashcan elsewhere)"
@@ -34,15 +31,12 @@ second() {
     mv .trashcan/a/b/deep_* a/restored
     md5sum a/restored
     rm .trashcan/top_*
-    echo again >a/other
-    rm /mnt/internal/a/grown
+    rm a/other /mnt/internal/a/kept
     configure set v features.trash-dir bin
     configure set v features.trash-internal-op on
-    rm /mnt/internal/a/replaced
     ls -A
     describe bin
     getfattr --absolute-names -e hex -n trusted.gfid /srv/b0/bin/internal_op | grep =
-    rm -r bin/internal_op/a
     echo "remove internal_op: $(outcome rmdir bin/internal_op)"
 }
 
