@@ -83,6 +83,12 @@ impl Answers {
         match self.commonest_error() {
             Some((errno, bricks)) if bricks.len() >= needed => errno,
             Some((errno @ (Errno::NOSPC | Errno::DQUOT), _)) => errno,
+            // The inode was unlinked while the request was on its way to the bricks.
+            Some((Errno::STALE, bricks))
+                if is_reachable && bricks.len() + self.succeeded().len() == self.0.len() =>
+            {
+                Errno::STALE
+            }
             _ if is_reachable && self.0.len() >= needed => Errno::IO,
             _ => Errno::NOTCONN,
         }

@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use gluster_erasure::CHUNK_BYTES;
 use gluster_format::dict::Dict;
 use gluster_format::rpc::Caller;
 
@@ -68,13 +69,18 @@ impl DisperseSet {
         Ok(false)
     }
 
-    /// Records the stripes that too few fragments reach as torn, so that the rest of the file can be used.
+    /// Records the stripes that too few fragments reach as torn, so that the rest of the file can be used. If
+    /// no fragment reaches them, nothing of them is left, and they are cut off.
     async fn tear_unbacked(&self, transaction: &Transaction) -> Result<(), Errno> {
         let (stripes, size): (Range<u64>, u64) = (transaction.found().unbacked().clone(), transaction.size());
         let what: String =
             format!("too few fragments reach bytes {} to {}", stripes.start * self.stripe_bytes(), size - 1);
         self.report(transaction.gfid(), transaction.good(), &what).await;
         self.prepare(transaction, Change::Data).await?;
+        let length: u64 = stripes.start * CHUNK_BYTES as u64;
+        if transaction.found().select(|it| it.attributes.size > length).is_empty() {
+            return self.store_size(transaction, stripes.start * self.stripe_bytes()).await;
+        }
         transaction.contents().journal.add_torn(stripes);
         self.store_journal(transaction).await?;
         let target: Target = self.writable_target(transaction.gfid());

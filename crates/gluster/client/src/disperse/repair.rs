@@ -193,6 +193,14 @@ impl DisperseSet {
             // Without a spare fragment, any stripe seems to be whole.
             torn.clone_from(&known);
         }
+        // Healing leaves holes for a torn stripe, so zeros on all bricks do not show that it was overwritten.
+        let bytes_of =
+            |stripe: u64| &data[(stripe * self.stripe_bytes()) as usize..][..self.stripe_bytes() as usize];
+        let is_torn = |stripe: &u64| {
+            let contains = |ranges: &[Range<u64>]| ranges.iter().any(|it| it.contains(stripe));
+            contains(&torn) || contains(&known) && bytes_of(*stripe).iter().all(|byte| *byte == 0)
+        };
+        let torn: Vec<Range<u64>> = stripes::runs((0..stripes.end - stripes.start).filter(is_torn));
         let verdict = Verdict { first: stripes.start, data, torn };
         if !wrong.is_empty() || verdict.torn != known || read != good {
             self.prepare(transaction, Change::Data).await?;

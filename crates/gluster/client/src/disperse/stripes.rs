@@ -42,6 +42,7 @@ pub fn decode(code: &Code, fragments: &Fragments<'_>, is_clean: bool, data: &mut
         return findings;
     }
     data.truncate(start);
+    let mut torn: Vec<u64> = Vec::new();
     for stripe in 0..fragments[0].1.len() / CHUNK_BYTES {
         let (holes, start): (BrickSet, usize) = (zero_chunks(fragments, stripe), data.len());
         let singles = || fragments.iter().map(|(brick, _)| BrickSet::one(*brick));
@@ -63,12 +64,21 @@ pub fn decode(code: &Code, fragments: &Fragments<'_>, is_clean: bool, data: &mut
         }
         data.truncate(start);
         data.resize(start + code.stripe_bytes(), 0);
-        match findings.torn.last_mut().filter(|last| last.end == stripe as u64) {
+        torn.push(stripe as u64);
+    }
+    Findings { torn: runs(torn), ..findings }
+}
+
+/// Merges ascending stripe numbers into ranges.
+pub fn runs(stripes: impl IntoIterator<Item = u64>) -> Vec<Range<u64>> {
+    let mut runs: Vec<Range<u64>> = Vec::new();
+    for stripe in stripes {
+        match runs.last_mut().filter(|last| last.end == stripe) {
             Some(last) => last.end += 1,
-            None => findings.torn.push(stripe as u64..stripe as u64 + 1),
+            None => runs.push(stripe..stripe + 1),
         }
     }
-    findings
+    runs
 }
 
 #[cfg(test)]

@@ -55,3 +55,12 @@ fn a_name_that_is_being_replaced_is_never_missing() {
         "c0 Write a w0; c0 Write b w0; c0 Write b w0 w1 w2 &; until c0>b0 Write &; c1 Stat b &; c0 Rename a b",
     );
 }
+
+#[test]
+fn a_torn_stripe_does_not_turn_into_zeros_by_healing() {
+    check(
+        &dispersed(2, 1),
+        "c0 Write a w0 w1; cut b2; on c0>b0 Write: cut b1; c0 Write a w1; mend; c2 heal b0
+         cut b0; c0 Write a w0; mend; c2 heal b1; cut b1; c0 Write a w0; mend; c2 heal b0; c2 heal b0",
+    );
+}
