@@ -53,6 +53,10 @@ const SCENARIOS: &[Scenario<GlusterContext>] = stories![
     ("posix-4+2", "posix", 4 + 2, false),
 ];
 
+/// Only Lockstep's glusterd runs both kinds of brick.
+const MIXED: Scenario<GlusterContext> =
+    scenario("mixed-bricks-4+2", true, |_| play(include_str!("gluster_disperse/mixed-bricks.sh"), Lockstep, (4, 2)));
+
 macro_rules! cases {
     ($($name:literal)*) => { &[$(($name, include_str!(concat!("gluster_servers/cases/", $name, ".sh")))),*] };
 }
@@ -66,7 +70,7 @@ const CASES: &[(&str, &str)] = cases![
 
 /// Runs the selected scenarios of the `gluster-disperse` suite.
 pub fn run(selection: &Selection) -> anyhow::Result<bool> {
-    run_all(SCENARIOS.iter().collect(), selection, Volumes::of_clients)
+    run_all(SCENARIOS.iter().chain([&MIXED]).collect(), selection, Volumes::of_clients)
 }
 
 fn play(script: &str, servers: Implementation, (data, redundancy): (u32, u32)) -> anyhow::Result<()> {
