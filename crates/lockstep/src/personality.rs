@@ -105,6 +105,8 @@ pub const PERSONALITIES: &[Personality] = &[
     row(Group::Helper, "glustershd", gluster_mount::glustershd, gluster_mount::glustershd_command_line),
     row(Group::Helper, "glfsheal", gluster_mount::glfsheal, gluster_mount::glfsheal_command_line),
     row(Group::Helper, "gluster-rebalance", gluster_mount::rebalance, gluster_mount::rebalance_command_line),
+    row(Group::Helper, "quotad", gluster_mount::quotad, gluster_mount::quotad_command_line),
+    row(Group::Helper, "gluster-quota", gluster_mount::quota, gluster_mount::quota_command_line),
 ];
 
 const fn row(

@@ -9,6 +9,7 @@
 
 mod geometry;
 mod protocol;
+pub mod quota;
 pub mod rebalance;
 mod statistics;
 mod status;

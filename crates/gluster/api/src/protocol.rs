@@ -4,6 +4,7 @@
 use gluster_format::crawl::CrawlEvent;
 use serde::{Deserialize, Serialize};
 
+use crate::quota::{QuotaCommand, QuotaListing};
 use crate::rebalance::{NodeReport, RebalanceMode, RemovalStep};
 use crate::{Brick, BrickStatistics, Geometry, PeerStatus, ProcessStatus, Refusal, StatisticsQuery, Volume};
 
@@ -183,6 +184,8 @@ pub enum Request {
         /// The locks as `tTYPE.kKIND`, optionally followed by a dot and a range or a name.
         locks: String,
     },
+    /// `volume quota` and `volume inode-quota`.
+    Quota { volume: String, command: QuotaCommand },
     /// `get-state`: writes glusterd's state to a file.
     GetState {
         /// The directory in which `gluster get-state` writes its file. The default is the runtime directory.
@@ -255,6 +258,7 @@ pub enum Response {
     Statistics(Vec<BrickStatistics>),
     /// The recent self-heal crawls of each brick, in volume order.
     Crawls(Vec<(BrickSpec, Vec<CrawlEvent>)>),
+    Quota(QuotaListing),
 }
 
 /// The path of glusterd's control socket, derived from that of its GlusterFS-compatible Unix socket.

@@ -24,9 +24,11 @@ pub enum ProcessRole {
     Brick(BrickSpec),
     /// The self-heal daemon.
     SelfHeal,
+    /// The quota daemon.
+    Quota,
 }
 
-/// One row of `volume status`: a brick process or a self-heal daemon.
+/// One row of `volume status`: a brick process or a daemon.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct ProcessStatus {
     pub role: ProcessRole,

@@ -4,14 +4,21 @@ use gluster_conf::findings::{self, Component, Finding};
 use gluster_conf::options;
 use gluster_conf::store::FileKind;
 use serde::{Deserialize, Serialize};
-use support::{Risk, Unsupported};
+use support::{Risk, Support, Unsupported};
 use uuid::Uuid;
 
+use crate::quota::{QUOTA, QuotaRecord};
 use crate::rebalance::Task;
 use crate::{Geometry, Refusal};
 
 /// Both options are on while a volume is profiled (`glusterd_is_profile_on`).
 pub const PROFILE_OPTIONS: [&str; 2] = ["diagnostics.count-fop-hits", "diagnostics.latency-measurement"];
+
+/// The class of quota that Lockstep's first release took over. Its bricks did not count, so the figures are wrong.
+const UNCOUNTED_QUOTA: Support = Support::Unsupported(
+    Risk::Unsafe,
+    "an earlier release of Lockstep stopped counting; disable quota, enable it and set the limits again",
+);
 
 /// The numbers of `gf1_cluster_type`.
 pub mod volume_type {
@@ -64,6 +71,9 @@ pub struct Volume {
     /// state, such as `quota-version`. Empty if they equal those of a newly created volume.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub preserved: Vec<(String, String)>,
+    /// `None` unless quota has been enabled, or taken over, by a release that counts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub quota: Option<QuotaRecord>,
 }
 
 /// A directory on one server that stores part of a volume.
@@ -217,7 +227,13 @@ impl Volume {
 
     /// The volume's settings that Lockstep does not support.
     pub fn findings(&self) -> Vec<Finding> {
-        findings::find(FileKind::Info, self.preserved.iter().chain(&self.options))
+        let mut found: Vec<Finding> =
+            findings::find(FileKind::Info, self.preserved.iter().chain(&self.options));
+        if self.has_quota() && self.quota.is_none() {
+            let setting: Option<Unsupported> = UNCOUNTED_QUOTA.check(format_args!("{QUOTA}=on"));
+            found.extend(setting.map(|setting| Finding { setting, component: Component::Bricks }));
+        }
+        found
     }
 
     /// The unsupported settings that are unsafe to ignore and prevent this component from serving the volume.

@@ -34,6 +34,7 @@ mod names;
 mod open_files;
 mod options;
 mod posix_locks;
+mod quota;
 mod read;
 mod recovery;
 mod repair;

@@ -46,5 +46,6 @@ pub use spawner::{BackgroundTasks, Spawner};
 pub use transport::{RawReply, Task, Transport};
 pub use volume::rebalance::{RebalancePlan, RebalanceProgress};
 pub use volume::{
-    Allocation, BrickPosition, DirEntry, DirStream, FileName, ReadBytes, SetAttributes, Volume,
+    Allocation, BrickPosition, DirEntry, DirStream, DirectoryQuota, FileName, QuotaCrawl, ReadBytes,
+    SetAttributes, Volume,
 };

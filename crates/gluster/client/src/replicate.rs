@@ -18,6 +18,7 @@ mod readable;
 mod reading;
 mod replies;
 mod requested_xattrs;
+mod short_writes;
 mod transaction;
 
 use std::sync::{Arc, Weak};

@@ -72,11 +72,7 @@ pub fn all() -> impl Iterator<Item = &'static VolumeOption> {
 }
 
 /// The switches that a brick accepts in its volfile, but that `glusterd` cannot manage.
-const UNMANAGED: [(&str, Support); 3] = [
-    ("features.quota", class::QUOTA),
-    ("features.inode-quota", class::QUOTA),
-    ("features.trash", class::TRASH),
-];
+const UNMANAGED: [(&str, Support); 1] = [("features.trash", class::TRASH)];
 
 /// How far Lockstep supports a volume option with this value, or `None` if the full key is unknown.
 pub fn support(key: &str, value: &str) -> Option<Support> {

@@ -3,6 +3,7 @@
 mod bricks;
 mod change;
 mod create;
+mod quota;
 mod set;
 mod tasks;
 
@@ -16,6 +17,7 @@ use uuid::Uuid;
 
 pub use change::Change;
 pub use create::{NewBrick, NewVolume};
+pub use quota::QuotaChange;
 pub use set::check_disperse_option;
 pub use tasks::latest_rebalance;
 
@@ -78,9 +80,10 @@ impl Pool {
         Release::of(self.op_version())
     }
 
-    /// Whether Lockstep's first release would misread the pool: it knows neither dispersal nor GlusterFS 11.
+    /// Whether Lockstep's first release would misread the pool: it lacks dispersal, quota and GlusterFS 11.
     pub fn excludes_first_release(&self) -> bool {
-        self.release() == Release::V11 || self.volumes.iter().any(Volume::is_dispersed)
+        self.release() == Release::V11
+            || self.volumes.iter().any(|volume| volume.is_dispersed() || volume.quota.is_some())
     }
 
     /// How many servers must be up for server quorum (`cluster.server-quorum-ratio`).

@@ -1,6 +1,9 @@
 //! Converts the pool to and from the store files of GlusterFS's `glusterd` (`glusterd-store.c`). GlusterFS
 //! can read every file written here.
 
+pub mod quota;
+
+use gluster_api::quota::QuotaRecord;
 use gluster_api::rebalance::{RebalanceMode, Task};
 use gluster_api::{Brick, Geometry, Refusal, Volume, VolumeState, volume_type};
 use gluster_conf::findings::Finding;
@@ -76,6 +79,9 @@ pub fn volume(volume: &Volume, release: Release) -> StoreFile {
     let mut file: StoreFile = standard_fields(volume, op_versions(volume));
     if !volume.preserved.is_empty() {
         restore_fields(&mut file, volume);
+    }
+    if let Some(record) = &volume.quota {
+        replace_or_append(&mut file, "quota-version", &record.xattr_version.to_string());
     }
     with_options_and_bricks(file, volume, release)
 }
@@ -180,12 +186,16 @@ pub fn merged(kind: FileKind, old: &StoreFile, new: &StoreFile) -> StoreFile {
     // The keys of a finished task must disappear.
     file.0.retain(|(key, _)| kind != FileKind::NodeState || !kind.is_written(key) || new.get(key).is_some());
     for (key, value) in new.0.iter().filter(|(key, _)| old.0.is_empty() || kind.is_written(key)) {
-        match file.0.iter_mut().find(|(own, _)| own == key) {
-            Some((_, own)) => value.clone_into(own),
-            None => file.push(key, value),
-        }
+        replace_or_append(&mut file, key, value);
     }
     file
+}
+
+fn replace_or_append(file: &mut StoreFile, key: &str, value: &str) {
+    match file.0.iter_mut().find(|(own, _)| own == key) {
+        Some((_, own)) => value.clone_into(own),
+        None => file.push(key, value),
+    }
 }
 
 /// The fields of a brick's store file that are not part of the replicated configuration.
@@ -219,7 +229,7 @@ pub fn brick(volume: &Volume, brick: &Brick, local: &LocalBrickInfo) -> StoreFil
 }
 
 /// Parses a volume from its `info` file and its bricks' files. Use [`Volume::findings`] to check whether
-/// Lockstep can serve it.
+/// Lockstep can serve it. The caller adds the limits from `quota.conf`.
 ///
 /// # Errors
 /// If a required key or a brick's file is missing or malformed.
@@ -294,7 +304,11 @@ pub fn read_volume(name: &str, info: &StoreFile, bricks: &[StoreFile]) -> Result
         version: number("version")?,
         task: None,
         preserved: preserved_fields(info),
+        quota: None,
     };
+    if volume.has_quota() {
+        volume.quota = Some(QuotaRecord { xattr_version: volume.quota_version(), ..QuotaRecord::default() });
+    }
     if volume.preserved == preserved_fields(&standard_fields(&volume, op_versions(&volume))) {
         volume.preserved.clear();
     }

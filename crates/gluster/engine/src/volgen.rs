@@ -1,4 +1,4 @@
-//! Generates the volfiles of clients, bricks and the self-heal daemon, byte for byte as GlusterFS 10.3 and 11.1 do
+//! Generates the volfiles of clients, bricks and daemons, byte for byte as GlusterFS 10.3 and 11.1 do
 //! (`glusterd-volgen.c`).
 
 mod brick;
@@ -11,7 +11,7 @@ use gluster_conf::options::{self, Default, Release, TABLE};
 use gluster_format::volfile::Volume as Node;
 
 pub use brick::{BrickContext, brick};
-pub use client::{client, rebalance, self_heal};
+pub use client::{client, quota_daemon, rebalance, self_heal};
 
 /// Selects which variant of a client volfile to generate.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

@@ -1,4 +1,4 @@
-//! The errors that stop a mount, `glustershd` or `gluster-rebalance`.
+//! The errors that stop a mount or another program of this crate.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -43,6 +43,10 @@ pub enum DaemonError {
     Fuse(io::Error),
     #[error("cannot rebalance the root directory: {}", os_error(.0))]
     Rebalance(Errno),
+    #[error("the volfile has no brick {0}")]
+    NoBrick(String),
+    #[error("cannot exchange the query with glusterd: {0}")]
+    Query(serde_json::Error),
     #[error("the crawl has panicked")]
     RebalancePanicked,
 }

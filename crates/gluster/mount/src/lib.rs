@@ -1,5 +1,5 @@
 //! The programs that run the GlusterFS client on real sockets: `mount.glusterfs`, `glustershd`, `glfsheal`,
-//! `gluster-rebalance` and `mount-health`.
+//! `gluster-rebalance`, `quotad`, `gluster-quota` and `mount-health`.
 //!
 //! mount(8) runs `mount.glusterfs`, which parses the options (`options`), starts the daemon (`start`) and
 //! exits once the volume is mounted. The daemon is a supervisor and a replaceable `worker`, which stores its
@@ -23,6 +23,8 @@ mod nodes;
 mod options;
 mod portmap;
 mod pruning;
+mod quota;
+mod quotad;
 mod reactor;
 mod rebalance;
 mod requests;
@@ -36,5 +38,7 @@ pub use glfsheal::{command_line as glfsheal_command_line, glfsheal};
 pub use glustershd::{command_line as glustershd_command_line, glustershd};
 pub use health::{command_line as mount_health_command_line, mount_health};
 pub use options::command_line;
+pub use quota::{command_line as quota_command_line, quota};
+pub use quotad::{command_line as quotad_command_line, quotad};
 pub use rebalance::{command_line as rebalance_command_line, rebalance};
 pub use start::mount;

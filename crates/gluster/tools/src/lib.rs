@@ -29,7 +29,7 @@ pub use command_line::command_line;
 use gluster_api::Request;
 pub use option_help::option_help;
 use session::{Cli, Failure, usage_error};
-use syntax::{GLOBAL, PEER, VOLUME};
+use syntax::{GLOBAL, PEER, QUOTA, VOLUME};
 
 /// The entry point of `gluster`. `args` excludes the program name.
 pub fn gluster(args: Vec<OsString>) -> ExitCode {
@@ -79,7 +79,7 @@ fn print_result(outcome: Result<String, Failure>) -> u8 {
 fn command(gluster: &Cli, words: &[&str]) -> Result<String, Failure> {
     match words {
         ["help"] => Ok(syntax::OVERVIEW.to_owned()),
-        ["help", ..] => Ok([("peer", PEER), ("volume", VOLUME), ("global", GLOBAL)]
+        ["help", ..] => Ok([("peer", PEER), ("volume", VOLUME), ("quota", QUOTA), ("global", GLOBAL)]
             .map(|(about, patterns)| syntax::help(about, patterns))
             .concat()),
         ["peer", ..] => peer::command(gluster, words),

@@ -7,6 +7,7 @@ use crate::session::Failure;
 /// The first lines of `gluster help`.
 pub const OVERVIEW: &str = " peer help                - display help for peer commands
  volume help              - display help for volume commands
+ volume quota help        - display help for volume quota commands
  global help              - list global commands
 
 
@@ -85,6 +86,25 @@ pub const VOLUME: &[(&str, &str)] = &[
     ),
 ];
 
+/// The usage and description of each quota command.
+pub const QUOTA: &[(&str, &str)] = &[
+    ("volume inode-quota <VOLNAME> enable", "allow limits on the number of files and directories"),
+    (
+        "volume quota <VOLNAME> {alert-time|soft-timeout|hard-timeout} {<time>}",
+        "set how often bricks log an exceeded soft limit, and how long they cache usage",
+    ),
+    (
+        "volume quota <VOLNAME> {enable|disable|list [<path> ...]| list-objects [<path> ...] | remove <path>| \
+         remove-objects <path> | default-soft-limit <percent>}",
+        "switch quota, or list or remove limits",
+    ),
+    (
+        "volume quota <VOLNAME> {limit-objects <path> <number> [<percent>]}",
+        "limit the number of files and directories below a directory",
+    ),
+    ("volume quota <VOLNAME> {limit-usage <path> <size> [<percent>]}", "limit the space below a directory"),
+];
+
 /// The usage and description of each top-level command.
 pub const GLOBAL: &[(&str, &str)] = &[
     ("adopt [<BRICK>] [force]", "take over the pool, or one brick, from GlusterFS"),
@@ -113,12 +133,19 @@ const UNLISTED: &[(&str, &str)] = &[
     ("system:: getwd", ""),
     ("system:: getspec <VOLNAME>", ""),
     ("system:: uuid get", ""),
+    // The usage error of any `volume quota` command shows all of them.
+    (
+        "volume quota <VOLNAME> {enable|disable|list [<path> ...]| list-objects [<path> ...] | remove <path>| \
+         remove-objects <path> | default-soft-limit <percent>}\n\
+         volume quota <VOLNAME> {limit-usage <path> <size> [<percent>]}\n\
+         volume quota <VOLNAME> {limit-objects <path> <number> [<percent>]}\n\
+         volume quota <VOLNAME> {alert-time|soft-timeout|hard-timeout} {<time>}",
+        "",
+    ),
 ];
 
 /// Commands of GlusterFS 10.3 that Lockstep lacks, each with the consequence.
 const MISSING: &[(&str, &str)] = &[
-    ("volume quota", "directories have no limits"),
-    ("volume inode-quota", "directories have no limits"),
     ("volume bitrot", "bricks do not detect bit rot"),
     ("volume geo-replication", "volumes cannot be replicated to another pool"),
     ("volume barrier", "bricks do not hold back calls for snapshots"),
@@ -135,7 +162,7 @@ pub fn help(about: &str, patterns: &[(&str, &str)]) -> String {
 
 /// Returns the `gluster` commands that its help lists, as a tree of clap subcommands.
 pub fn commands() -> Vec<Command> {
-    let rows = [VOLUME, PEER, GLOBAL].concat();
+    let rows = [VOLUME, QUOTA, PEER, GLOBAL].concat();
     subcommands(&rows, 0)
 }
 
@@ -173,7 +200,7 @@ fn operands(pattern: &'static str, skip: usize) -> impl Iterator<Item = Arg> {
 }
 
 fn all() -> impl Iterator<Item = &'static str> {
-    [VOLUME, PEER, GLOBAL, UNLISTED, MISSING].into_iter().flatten().map(|(pattern, _)| *pattern)
+    [VOLUME, QUOTA, PEER, GLOBAL, UNLISTED, MISSING].into_iter().flatten().map(|(pattern, _)| *pattern)
 }
 
 /// The fixed words at the start of a pattern, which name the command.
@@ -261,7 +288,7 @@ mod tests {
         assert!(
             refused("volume bitrot web enable")
                 && refused("snapshot create a web")
-                && refused("volume quota")
+                && refused("volume barrier")
         );
         assert!(!refused("volume status") && !refused("system:: uuid get"));
     }

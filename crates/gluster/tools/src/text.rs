@@ -100,6 +100,7 @@ pub fn process(status: &ProcessStatus) -> String {
     match &status.role {
         ProcessRole::Brick(spec) => format!("Brick {spec}"),
         ProcessRole::SelfHeal => format!("Self-heal Daemon on {}", status.host),
+        ProcessRole::Quota => format!("Quota Daemon on {}", status.host),
     }
 }
 

@@ -3,6 +3,8 @@
 mod healing;
 mod info;
 mod profiling;
+mod quota;
+mod quota_listing;
 mod rebalancing;
 mod set;
 mod status;
@@ -26,12 +28,17 @@ pub fn command(gluster: &Cli, verb: &str, rest: &[&str]) -> Result<String, Failu
         ("get", [name, key]) => info::get(gluster, name, key),
         ("set", ["help"]) => Ok(info::set_help(gluster)),
         ("set", [name, words @ ..]) => set::set(gluster, name, words),
-        ("reset", [name]) | ("reset", [name, "force"]) => set::reset(gluster, name, None),
-        ("reset", [name, key]) | ("reset", [name, key, "force"]) => set::reset(gluster, name, Some(key)),
+        ("reset", [name]) => set::reset(gluster, name, None, false),
+        ("reset", [name, "force"]) => set::reset(gluster, name, None, true),
+        ("reset", [name, key]) => set::reset(gluster, name, Some(key), false),
+        ("reset", [name, key, "force"]) => set::reset(gluster, name, Some(key), true),
         ("status", _) => status::status(gluster, rest),
         ("heal", [name, rest @ ..]) => healing::heal(gluster, name, rest),
         ("profile", [name, what, rest @ ..]) => profiling::profile(gluster, name, what, rest),
         ("top", [name, what, rest @ ..]) => profiling::top(gluster, name, what, rest),
+        ("quota", ["help", ..]) => Ok(syntax::help("quota", syntax::QUOTA)),
+        ("quota", [name, verb, rest @ ..]) => quota::quota(gluster, name, verb, rest),
+        ("inode-quota", [name, verb]) => quota::inode_quota(gluster, name, verb),
         ("log", [name, "rotate"]) => rotate_log(gluster, name, None),
         ("log", [name, "rotate", brick]) => rotate_log(gluster, name, Some(brick)),
         ("statedump", [name, about @ ..]) => statedump(gluster, name, about),
@@ -139,6 +146,12 @@ fn statedump(gluster: &Cli, name: &str, about: &[&str]) -> Result<String, Failur
     if about.first() == Some(&"client") {
         return Err(Failure::Refused(
             "glusterd cannot request a statedump from a client: send the client SIGUSR1".into(),
+        ));
+    }
+    if about.first() == Some(&"quotad") {
+        return Err(Failure::Refused(
+            "Lockstep's quotad writes no statedump: `gluster volume quota VOLNAME list` shows the figures"
+                .into(),
         ));
     }
     if !about.iter().all(|part| syntax::expand_abbreviation(part, PARTS).is_some()) {

@@ -183,6 +183,7 @@ fn process(status: &ProcessStatus, view: StatusView) -> Node {
     let (host, path) = match &status.role {
         ProcessRole::Brick(spec) => (spec.host.as_str(), spec.path.as_str()),
         ProcessRole::SelfHeal => ("Self-heal Daemon", status.host.as_str()),
+        ProcessRole::Quota => ("Quota Daemon", status.host.as_str()),
     };
     let port = match status.pid {
         Some(_) if status.port != 0 => status.port.to_string(),

@@ -39,6 +39,7 @@ fn volume() -> Volume {
         password: String::new(),
         task: None,
         preserved: Vec::new(),
+        quota: None,
         state: VolumeState::Started,
         version: 3,
     }

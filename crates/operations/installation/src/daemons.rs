@@ -21,6 +21,8 @@ pub enum Kind {
     GlusterMount(PathBuf),
     Glusterd,
     SelfHeal,
+    /// The quota daemon or a quota crawl, which `glusterd` restarts.
+    Quota,
     /// A `glusterfsd` process, identified by the name of its volfile.
     Brick(String),
     Rebalance,
@@ -46,6 +48,8 @@ impl Kind {
             }
             ["glusterd", ..] => Self::Glusterd,
             ["glustershd", ..] => Self::SelfHeal,
+            ["quotad", ..] => Self::Quota,
+            ["gluster-quota", rest @ ..] if !rest.contains(&"query") => Self::Quota,
             ["glusterfsd", rest @ ..] => {
                 let volfile = rest.iter().find_map(|word| word.strip_suffix(".vol")?.rsplit('/').next());
                 Self::Brick(volfile.unwrap_or_default().to_owned())
@@ -77,6 +81,7 @@ impl fmt::Display for Kind {
             Self::GlusterMount(directory) => write!(f, "GlusterFS mount {}", directory.display()),
             Self::Glusterd => f.write_str("glusterd"),
             Self::SelfHeal => f.write_str("self-heal daemon"),
+            Self::Quota => f.write_str("quota process"),
             Self::Brick(name) => write!(f, "brick {name}"),
             Self::Rebalance => f.write_str("rebalance"),
             Self::Cluster => f.write_str("cluster daemon"),

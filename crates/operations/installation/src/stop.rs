@@ -30,7 +30,7 @@ const BUSY_GRACE: Duration = Duration::from_secs(3);
 enum Arguments {
     /// Unmount every file system that depends on a Lockstep daemon, except those that the cluster manages
     Mounts,
-    /// Stop the brick, self-heal and rebalance processes, which outlive glusterd
+    /// Stop the brick, self-heal, quota and rebalance processes, which outlive glusterd
     Bricks,
     /// Stop all daemons; refused while a file system that depends on one is mounted, or a DRBD device is open
     Daemons,
@@ -47,7 +47,7 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
         match arguments {
             Arguments::Mounts => stop_mounts()?,
             Arguments::Bricks => daemons::terminate(|daemon| {
-                matches!(daemon.kind, Kind::Brick(_) | Kind::SelfHeal | Kind::Rebalance)
+                matches!(daemon.kind, Kind::Brick(_) | Kind::SelfHeal | Kind::Quota | Kind::Rebalance)
             })?,
             Arguments::Daemons => stop_daemons()?,
         }

@@ -109,6 +109,11 @@ fn upgrade(daemon: &Daemon, with_bricks: bool) -> anyhow::Result<()> {
             daemons::terminate(|other| other.kind == Kind::SelfHeal && other.is_outdated)?;
             systemctl(&["restart", &unit])?;
         }
+        Kind::Quota => {
+            let has_glusterd: bool = daemons::running()?.iter().any(|other| other.kind == Kind::Glusterd);
+            ensure!(has_glusterd, "glusterd is not running, and would not restart it");
+            daemons::terminate(|other| other.pid == daemon.pid)?;
+        }
         Kind::Monitor(_) => {
             systemctl(&["restart", &daemon.service().context("it is not a systemd service")?])?;
         }
@@ -152,7 +157,7 @@ fn manual_action(kind: &Kind, with_bricks: bool) -> &'static str {
             "try again later, or accept client errors: `gluster adopt BRICK force`"
         }
         Kind::Brick(_) => "run `lockstep upgrade --bricks`, on one server at a time",
-        Kind::SelfHeal => "kill it, then restart glusterd",
+        Kind::SelfHeal | Kind::Quota => "kill it, then restart glusterd",
         Kind::Glusterd | Kind::Monitor(_) => "restart it",
         Kind::Rebalance => "nothing: it ends with its task",
         Kind::Witness => "run `systemctl restart lockstep-witness` while all nodes are up",

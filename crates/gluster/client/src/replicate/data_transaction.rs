@@ -124,7 +124,7 @@ impl Replicate {
         if let Some(errno) = replies.common_error() {
             return Err(errno);
         }
-        replies.fail_short_writes(payload.len());
+        self.fail_short_writes(&mut replies, Some(&transaction.connected), caller, payload, &request).await;
         let progress = &mut *transaction.progress.lock().await;
         if progress.is_torn
             || self.blame_failed_bricks(transaction, progress, replies.succeeded()).await.is_err()

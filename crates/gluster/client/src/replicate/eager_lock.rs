@@ -122,8 +122,8 @@ impl Replicate {
         request: impl Fn(usize) -> Request<'r>,
     ) -> Result<Replies, Errno> {
         if self.bricks.len() == 1 {
-            let mut replies = self.call(self.all(), caller, payload, request).await;
-            replies.fail_short_writes(payload.len());
+            let mut replies = self.call(self.all(), caller, payload, &request).await;
+            self.fail_short_writes(&mut replies, None, caller, payload, request).await;
             return if replies.succeeded().is_empty() { Err(replies.error()) } else { Ok(replies) };
         }
         self.refuse_split_brain(inode).await?;

@@ -71,16 +71,6 @@ impl Replies {
             .for_each(|(_, reply)| *reply = Err(Errno::IO));
     }
 
-    /// Turns the reply of each brick that has written fewer than `length` bytes into ENOSPC. A disk that fills
-    /// up during a write reports only the count.
-    pub(super) fn fail_short_writes(&mut self, length: usize) {
-        let is_short =
-            |reply: &RawReply| reply.decode::<i32>().is_ok_and(|(count, _)| (count as usize) < length);
-        for (_, reply) in self.all.iter_mut().filter(|(_, reply)| reply.as_ref().is_ok_and(is_short)) {
-            *reply = Err(Errno::NOSPC);
-        }
-    }
-
     /// Reorders the bricks' replies so that those from the bricks in `members` come first.
     pub(super) fn prefer(&mut self, members: BrickSet) {
         self.all.sort_by_key(|(replica, _)| !members.contains(*replica));

@@ -5,7 +5,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use futures_util::future::join_all;
 use gluster_format::ROOT;
+use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{Reply, Request, StatFs, StatFsOf};
+use gluster_format::quota::IGNORE_DEEM_STATFS;
 use gluster_format::rpc::Caller;
 
 use super::Volume;
@@ -65,7 +67,9 @@ impl Volume {
 
     pub(super) async fn measure(&self, at: usize) -> Option<Usage> {
         let subvolume = &self.subvolumes[at];
-        let request = |_| Request::StatFs(StatFsOf { gfid: ROOT, ..StatFsOf::default() });
+        // A limit on the root is the same on every subvolume, and says nothing about their disks.
+        let xdata = Dict::from_iter([(IGNORE_DEEM_STATFS.as_bytes(), Value::Int(1))]);
+        let request = |_| Request::StatFs(StatFsOf { gfid: ROOT, xdata: xdata.clone() });
         let replies = subvolume.call(subvolume.data_bricks(), &Caller::default(), &[], request).await;
         let bricks = replies.successes().filter_map(|(_, answer)| {
             let StatFs { frsize, blocks, bavail, files, ffree, .. } =

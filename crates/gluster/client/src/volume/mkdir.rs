@@ -92,7 +92,7 @@ impl Volume {
     }
 
     /// Creates the directory on the hashed subvolume, which becomes its MDS, and then on the others. Also
-    /// returns whether all of those have the parent.
+    /// returns whether all of those have made it.
     async fn mkdir_everywhere(
         &self,
         caller: &Caller<'_>,
@@ -110,17 +110,19 @@ impl Volume {
             let xdata = gfid_xdata(gfid);
             self.mkdir_at(caller, at, (parent, name), mode, gfid, xdata)
         });
-        let mut is_parent_missing = false;
+        let mut needs_heal = false;
         for made in join_all(made).await {
             match made {
                 // Another client's lookup may have healed the directory onto this subvolume already.
                 Err(Errno::EXIST) => {}
-                Err(Errno::NOENT | Errno::STALE) => is_parent_missing = true,
+                Err(Errno::NOENT | Errno::STALE) => needs_heal = true,
+                // The hashed subvolume has decided on the quota, which does not apply to the heal that follows.
+                Err(Errno::DQUOT) => needs_heal = true,
                 Err(errno) => return Err(errno),
                 Ok(_) => {}
             }
         }
-        Ok((attributes, !is_parent_missing))
+        Ok((attributes, !needs_heal))
     }
 
     async fn mkdir_at(

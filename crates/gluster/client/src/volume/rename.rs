@@ -18,6 +18,10 @@ use crate::replicate::{HeldLocks, Loc, Lock, Transaction, TransactionType};
 /// The lock domain that excludes a file's migration (`DHT_FILE_MIGRATE_DOMAIN`).
 pub(super) const FILE_MIGRATE_DOMAIN: &str = "dht.file.migrate";
 
+/// The xdata key that keeps a LINK or UNLINK out of quota accounting (`GLUSTERFS_MARKER_DONT_ACCOUNT_KEY`, with
+/// upstream's spelling). A file counts once in each parent, so removing one of two names there would uncount it.
+const DONT_ACCOUNT_KEY: &str = "glusters.marker.dont-account";
+
 /// A directory entry together with its hashed subvolume.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) struct HashedEntry<'a> {
@@ -306,8 +310,10 @@ impl Volume {
                 )
                 .await?;
             }
+            let uncounted: Option<&str> = (old.parent == new.parent).then_some(DONT_ACCOUNT_KEY);
             let xdata = [INTERNAL_FOP_KEY, FORCE_REPLACE_KEY]
                 .into_iter()
+                .chain(uncounted)
                 .map(|key| (key.as_bytes(), Value::text("yes")))
                 .collect();
             let link = async || match self
@@ -331,13 +337,16 @@ impl Volume {
             if let Err(errno) = rename(new.hashed).await {
                 // After these errors some replicas may have replaced the target.
                 if ![Errno::NOTCONN, Errno::IO, Errno::NOENT, Errno::STALE].contains(&errno) {
-                    self.inode_on(source_subvolume, source.gfid).unlink(new.parent, new.name, &[]).await?;
+                    self.inode_on(source_subvolume, source.gfid)
+                        .unlink(new.parent, new.name, uncounted.as_slice())
+                        .await?;
                 }
                 return Err(errno);
             }
+            let mut xdata: Dict<'_> = internal_xdata();
+            uncounted.into_iter().for_each(|key| xdata.push(key.as_bytes(), Value::text("yes")));
             optional(
-                self.unlink_on(&Caller::default(), source_subvolume, old.parent, old.name, internal_xdata())
-                    .await,
+                self.unlink_on(&Caller::default(), source_subvolume, old.parent, old.name, xdata).await,
             )?;
         }
         if let Some(target_subvolume) = target_subvolume.filter(|target_subvolume| {

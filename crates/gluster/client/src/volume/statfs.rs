@@ -2,6 +2,7 @@
 
 use futures_util::future::join_all;
 use gluster_format::fop::{Reply, Request, StatFs, StatFsOf};
+use gluster_format::quota::DEEM_STATFS;
 use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, ROOT};
 
@@ -9,10 +10,6 @@ use super::Volume;
 use crate::Errno;
 use crate::inode::Inode;
 use crate::replicate::Replicate;
-
-/// The xdata key by which an upstream brick says that the figures are a directory's quota, and cover the
-/// whole volume.
-const QUOTA_KEY: &str = "quota-deem-statfs";
 
 /// The STATFS result of one brick or subvolume.
 #[derive(Clone, Debug)]
@@ -59,7 +56,7 @@ async fn statfs_bricks(
     let replies = subvolume.call(subvolume.data_bricks(), caller, &[], request).await;
     let figures = replies.successes().filter_map(|(_, answer)| {
         let (reply, _) = answer.decode::<Reply<'_, StatFs>>().ok()?;
-        Some(Figures { is_of_quota: reply.xdata.contains(QUOTA_KEY), statfs: reply.body })
+        Some(Figures { is_of_quota: reply.xdata.contains(DEEM_STATFS), statfs: reply.body })
     });
     (figures.collect(), replies.errors().find(|errno| *errno != Errno::NOTCONN))
 }

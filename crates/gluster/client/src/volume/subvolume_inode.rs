@@ -15,6 +15,7 @@ use gluster_format::{Gfid, brick};
 use super::Volume;
 use super::attributes::SetAttributes;
 use super::entry_ops::{INTERNAL_FOP_KEY, LINK_MODE, gfid_xdata};
+use super::quota::LIMITS;
 use super::xattrs::is_internal;
 use crate::Errno;
 use crate::brick_set::BrickSet;
@@ -185,8 +186,8 @@ impl<'a> SubvolumeInode<'a> {
         self.change_metadata(Request::SetXattr(request)).await.map(drop)
     }
 
-    /// The xattrs that must move with the file: applications' xattrs, the SELinux label and the stored
-    /// timestamps.
+    /// The xattrs that must move with the file: applications' xattrs, the SELinux label, the stored
+    /// timestamps and a directory's quota limits.
     pub async fn xattrs(self) -> Result<Xattrs, Errno> {
         self.xattrs_on(self.lookup().await?.readable.metadata.iter().next().ok_or(Errno::IO)?).await
     }
@@ -197,7 +198,10 @@ impl<'a> SubvolumeInode<'a> {
         let answer = self.call(member, &[], request).await?.into_best(member)?;
         let mut xattrs = to_xattrs(&answer.decode::<Reply<'_, Values<'_>>>()?.0.body.values);
         xattrs.retain(|key, _| {
-            !is_internal(key) || key == brick::MDATA.as_bytes() || key == SELINUX_LABEL.as_bytes()
+            !is_internal(key)
+                || key == brick::MDATA.as_bytes()
+                || key == SELINUX_LABEL.as_bytes()
+                || LIMITS.iter().any(|limit| key == limit.as_bytes())
         });
         Ok(xattrs)
     }
@@ -230,6 +234,11 @@ impl<'a> SubvolumeInode<'a> {
     /// Sets the inode's `linkto` xattr to the subvolume `to`.
     pub async fn set_link_to(self, to: usize) -> Result<(), Errno> {
         self.set_xattr(LINK, &[self.volume.subvolumes[to].name.as_bytes(), b"\0"].concat()).await
+    }
+
+    pub async fn remove_xattr(self, key: &str) -> Result<(), Errno> {
+        let request = RemoveXattr { gfid: self.gfid, name: key.as_bytes().into(), ..RemoveXattr::default() };
+        self.change_metadata(Request::RemoveXattr(request)).await.map(drop)
     }
 
     /// Removes xattrs with REMOVEXATTR's bulk form, which ignores missing ones.

@@ -46,7 +46,6 @@ pub const FOR_LEASES: Support = NoEffect("it applies only with features.leases")
 pub const FOR_NFS: Support = NoEffect("it applies only with nfs.disable off");
 pub const FOR_PLACEMENT: Support = NoEffect("it applies only with cluster.nufa or cluster.switch");
 pub const FOR_PROXY: Support = NoEffect("it applies only with config.gfproxyd");
-pub const FOR_QUOTA: Support = NoEffect("it applies only with quota");
 pub const FOR_RETENTION: Support = NoEffect("it applies only with features.worm-file-level");
 pub const FOR_REVOCATION: Support = NoEffect("it applies only with lock revocation");
 pub const FOR_SIMPLE_QUOTA: Support = NoEffect("it applies only with simple quota");
@@ -62,7 +61,6 @@ pub const GEO_REPLICATION: Support =
     Unsupported(Unsafe, "Lockstep has no geo-replication, and the secondary would miss changes");
 pub const LAYOUT_NAME: Support = Unsupported(Unsafe, "Lockstep keeps layouts only in trusted.glusterfs.dht");
 pub const MANDATORY_LOCKS: Support = Unsupported(Unsafe, "Lockstep's file locks are advisory");
-pub const QUOTA: Support = Unsupported(Unsafe, "Lockstep neither counts nor enforces quota");
 pub const RETENTION: Support =
     Unsupported(Unsafe, "Lockstep makes only whole volumes write-once, with features.worm");
 pub const SIMPLE_QUOTA: Support =

@@ -1,5 +1,5 @@
-//! The support classes of the other files in glusterd's working directory. Lockstep never modifies these
-//! files.
+//! The support classes of the other files in glusterd's working directory. Lockstep modifies only those
+//! of quota.
 
 use support::Risk::Degraded;
 use support::Support::{self, Implemented, NoEffect, Unsupported};
@@ -42,8 +42,8 @@ pub const COMPANIONS: &[Companion] = &[
         is_in_use: |_, text| text.contains("://"),
     },
     present("groups/*", Implemented),
-    present("vols/*/quota.conf", class::FOR_QUOTA),
-    present("vols/*/quota.cksum", class::FOR_QUOTA),
+    present("vols/*/quota.conf", Implemented),
+    present("vols/*/quota.cksum", Implemented),
     present("vols/*/snapd.info", class::FOR_SNAPSHOTS),
     present("vols/*/marker.tstamp", class::FOR_CHANGELOG),
     present("vols/*/cksum", NoEffect("GlusterFS computes it again when it starts")),

@@ -32,6 +32,8 @@ pub enum FileKind {
 pub type KeyRow = (&'static str, Support, &'static [&'static str]);
 
 const FOR_GLUSTERFS: Support = NoEffect("it is kept for GlusterFS, and Lockstep does not need it");
+const QUOTA_VERSION: Support =
+    NoEffect("it names the xattrs of quota, and only `volume quota enable` changes it");
 const FOR_TIERING: Support = NoEffect("it applies only to tiered volumes");
 const NO_RDMA: Support = NoEffect("GlusterFS 10 has no RDMA transport either");
 const ANY_PORT: Support = Unsupported(Unsafe, "Lockstep's glusterd answers clients on any source port");
@@ -62,7 +64,7 @@ const INFO: &[KeyRow] = &[
     ("transport-type", class::TRANSPORT, &["0"]),
     ("op-version", FOR_GLUSTERFS, &[]),
     ("client-op-version", FOR_GLUSTERFS, &[]),
-    ("quota-version", class::FOR_QUOTA, &[]),
+    ("quota-version", QUOTA_VERSION, &[]),
     ("tier-enabled", FOR_TIERING, &[]),
     ("parent_volname", class::FOR_SNAPSHOTS, &[]),
     ("restored_from_snap*", class::FOR_SNAPSHOTS, &[]),

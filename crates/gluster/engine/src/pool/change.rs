@@ -6,7 +6,7 @@ use gluster_conf::options::{OP_VERSION_11, Release};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::{NewBrick, NewVolume, Peer, Pool, tasks};
+use super::{NewBrick, NewVolume, Peer, Pool, QuotaChange, tasks};
 
 /// A change to the pool's configuration. It already contains all random values and resolved names, so
 /// applying it is deterministic.
@@ -91,6 +91,8 @@ pub enum Change {
         /// The task id for the data migration, if the subcommand is `remove-brick … start`.
         id: Uuid,
     },
+    /// Switches or tunes a volume's quota, or records its limits (`volume quota`).
+    Quota { volume: String, change: QuotaChange },
     /// Raises the pool's op-version (`volume set all cluster.op-version`).
     RaiseOpVersion(u32),
     /// `gluster hand-back`: freezes the configuration.
@@ -141,6 +143,7 @@ impl Pool {
             Change::StopRebalance { volume } => self.change_volume(volume, tasks::stop_rebalance),
             Change::RemoveBricks { volume, bricks, replicas, step, id } => self
                 .change_volume(volume, |volume| tasks::remove_bricks(volume, bricks, *replicas, *step, *id)),
+            Change::Quota { volume, change } => self.change_quota(volume, change),
             Change::ReplaceBrick { volume, old, new } => self.replace_brick(volume, old, new),
         }
     }

@@ -100,6 +100,7 @@ impl Pool {
             password: new.password.clone(),
             task: None,
             preserved: Vec::new(),
+            quota: None,
             state: VolumeState::Created,
             version: 1,
         });

@@ -1,5 +1,6 @@
 //! Applies `volume set`, `volume reset` and the other commands that change options.
 
+use gluster_api::quota::{DEEM_STATFS, INODE_QUOTA, QUOTA};
 use gluster_api::{HealFeature, PROFILE_OPTIONS, Refusal, Volume, VolumeState, default_options};
 use gluster_conf::options::{self, MAX_OP_VERSION, OP_VERSION, TABLE, VolumeOption, is_global};
 
@@ -101,12 +102,19 @@ impl Pool {
             return Ok(());
         }
         self.change_volume(name, |volume| {
-            volume.options.retain(|(own, _)| key.is_some_and(|key| own != key));
+            // Only `volume quota` switches quota, unless Lockstep's first release took the volume over.
+            let is_protected = |own: &str| volume.quota.is_some() && [QUOTA, INODE_QUOTA].contains(&own);
+            volume.options.retain(|(own, _)| key.is_some_and(|key| own != key) || is_protected(own));
             // Upstream restores the default options, except `performance.client-io-threads`. Granular entry
             // heal is restored only before the first start, because later there can be missing names that it
             // has no record of.
             let is_granular = volume.is_replicated() && volume.state == VolumeState::Created;
-            for (own, value) in default_options(is_granular).into_iter().rev() {
+            let mut defaults: Vec<(String, String)> = default_options(is_granular);
+            if volume.quota.is_some() && volume.has_quota() {
+                let at: usize = defaults.iter().position(|(own, _)| own == "nfs.disable").unwrap_or_default();
+                defaults.insert(at, (DEEM_STATFS.to_owned(), "on".to_owned()));
+            }
+            for (own, value) in defaults.into_iter().rev() {
                 let is_reset = key.is_none_or(|key| own == key) && own != "performance.client-io-threads";
                 if is_reset && !volume.options.iter().any(|(present, _)| *present == own) {
                     volume.options.insert(0, (own, value));
@@ -151,7 +159,7 @@ fn check_for_volume(volume: &Volume, key: &str, value: &str) -> Result<(), Refus
             " 'gluster volume set <VOLNAME> {key}' is invalid command. Use 'gluster volume {instead}' instead."
         ));
     }
-    if ["features.quota", "features.inode-quota"].contains(&key) {
+    if [QUOTA, INODE_QUOTA].contains(&key) {
         let (_, name) = key.split_once('.').unwrap_or(("", key));
         let (instead, word) =
             if options::boolean(value) == Some(true) { (name, "enable") } else { ("quota", "disable") };

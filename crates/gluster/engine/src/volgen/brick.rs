@@ -67,10 +67,10 @@ pub(super) fn graph<'a>(volume: &'a Volume, brick: &Brick, context: &BrickContex
     graph.add("performance/io-threads", &[]);
     graph.add("features/selinux", &[]);
     let stamp = format!("{}/vols/{}/marker.tstamp", context.directory, volume.name);
-    let quota_version: &str = volume.preserved_field("quota-version").unwrap_or("0");
+    let quota_version: String = volume.quota_version().to_string();
     graph.add(
         "features/marker",
-        &[("volume-uuid", &id), ("timestamp-file", &stamp), ("quota-version", quota_version)],
+        &[("volume-uuid", &id), ("timestamp-file", &stamp), ("quota-version", &quota_version)],
     );
     graph.add("features/barrier", &[]);
     let index = graph.add("features/index", &[("index-base", &format!("{path}/.glusterfs/indices"))]);

@@ -1,9 +1,9 @@
-//! Generates the volfiles of clients, including the self-heal daemon and the rebalance process.
+//! Generates the volfiles of clients, including the self-heal daemon, the quota daemon and the rebalance process.
 
 use gluster_api::{Geometry, Volume};
 use gluster_conf::options::{self, Release};
 
-use super::{Graph, Trust, set, set_tls};
+use super::{Graph, Node, Trust, set, set_tls};
 
 /// Generates the volfile for mounts of a volume.
 pub fn client(volume: &Volume, trust: Trust, release: Release) -> String {
@@ -58,6 +58,26 @@ pub fn rebalance(volume: &Volume) -> String {
     graph.apply_io_stats_options(&volume.options, "client");
     graph.apply_options(&volume.options, |_| None);
     graph.text()
+}
+
+/// Generates the quota daemon's volfile, in which each volume's top translator has the volume's name.
+pub fn quota_daemon(volumes: &[&Volume]) -> String {
+    let mut volumes: Vec<&Volume> = volumes.to_vec();
+    volumes.sort_by_key(|volume| &volume.name);
+    let (mut top, mut text) = (Node::new("quotad", "features/quotad"), String::new());
+    for volume in volumes {
+        let mut graph = Graph::new(volume);
+        graph.add_protocol_clients(Trust::Trusted);
+        graph.add_sets();
+        graph.add_distribute().name.clone_from(&volume.name);
+        graph.apply_options(&volume.options, |_| None);
+        text.insert_str(0, &(graph.text() + "\n"));
+        set(&mut top, &format!("{}.volume-id", volume.name), &volume.name);
+        top.subvolumes.push(volume.name.clone());
+    }
+    text += &top.to_string();
+    text.pop();
+    text
 }
 
 /// Generates the self-heal daemon's volfile for a replicated or dispersed volume.
@@ -145,7 +165,7 @@ impl Graph<'_> {
     }
 
     /// Adds `cluster/distribute` above all sets.
-    fn add_distribute(&mut self) {
+    fn add_distribute(&mut self) -> &mut Node {
         let volume = self.volume;
         let is_on = |key: &str| options::is_on(&volume.options, key);
         let mut from = self.nodes.len() - volume.subvolume_count();
@@ -174,6 +194,7 @@ impl Graph<'_> {
         if !leaving.is_empty() {
             set(&mut self.nodes[until], "decommissioned-bricks", leaving.join(","));
         }
+        &mut self.nodes[until]
     }
 
     /// Adds the enabled performance translators.

@@ -34,7 +34,7 @@ pub fn prepare(path: &str, host: &str, volume_id: Uuid, force: bool) -> Result<(
 }
 
 /// The strerror(3) text of an error, without the number that Rust appends.
-fn reason(error: &std::io::Error) -> String {
+pub fn reason(error: &std::io::Error) -> String {
     let text = error.to_string();
     text.split_once(" (os error").map_or(text.clone(), |(words, _)| words.to_owned())
 }

@@ -62,6 +62,8 @@ impl Glusterd {
                 for volume in &mut volumes {
                     volume.user.clear();
                     volume.password.clear();
+                    // The list of limits can be long, and `volume quota` has its own request.
+                    volume.quota.iter_mut().for_each(|record| record.limits.clear());
                 }
                 volumes.sort_by(|a, b| a.name.cmp(&b.name));
                 return Ok(Response::Volumes(volumes));
@@ -110,6 +112,7 @@ impl Glusterd {
             Request::ClearLocks { volume, path, locks } => {
                 return Ok(Response::Done { remark: Some(self.clear_locks(&pool, &volume, &path, &locks)?) });
             }
+            Request::Quota { volume, command } => return self.quota(&pool, &volume, command),
             Request::Statedump { volume } => self.signal(&pool, &volume, None, BrickSignal::Statedump)?,
             Request::AddBricks { volume, replicas, has_arbiter, bricks, force } => {
                 let before: &Volume = pool.volume(&volume)?;

@@ -16,8 +16,8 @@ use super::server::{DaemonHost, Glusterd};
 use super::service::ManagementService;
 use super::settings::Settings;
 use super::{
-    Arguments, peer_monitor, raft_log_path, rebalance_processes, reconciler, rejoining, roles, secret_path,
-    server_quorum, takeover,
+    Arguments, peer_monitor, quota_daemon, raft_log_path, rebalance_processes, reconciler, rejoining, roles,
+    secret_path, server_quorum, takeover,
 };
 use gluster_rpc::{Listener, Server};
 
@@ -50,6 +50,7 @@ pub(super) fn serve(arguments: &Arguments, settings: Settings) -> anyhow::Result
     glusterd.set_consensus(Consensus::start(storage, DaemonHost(Arc::clone(&glusterd)))?);
     spawn("reconciler", &glusterd, move |glusterd| reconciler::run(glusterd, &committed_receiver))?;
     spawn("rebalance", &glusterd, rebalance_processes::supervise)?;
+    spawn("quota", &glusterd, quota_daemon::supervise)?;
     let observed = Arc::clone(&glusterd);
     let _registration = observe::serve(observe::Program::Glusterd, "", move || observed.report());
     spawn("peer-monitor", &glusterd, peer_monitor::run)?;

@@ -3,6 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
+use gluster_api::quota::QuotaCommand;
 use gluster_api::rebalance::RemovalStep;
 use gluster_api::{Implementation, Refusal, Request, Volume};
 use gluster_conf::findings::{self, Component, Finding};
@@ -75,6 +76,9 @@ pub fn check_not_held(pool: &Pool, request: &Request) -> Result<(), Refusal> {
         | Request::StartRebalance { volume, .. }
         | Request::SetHealing { volume, .. }
         | Request::Profile { volume, .. } => (volume, Component::Clients),
+        Request::Quota { volume, command } if *command != QuotaCommand::Disable => {
+            (volume, Component::Clients)
+        }
         Request::SwitchBrick { brick, implementation: Implementation::Lockstep, .. } => {
             let has_it =
                 |volume: &&Volume| volume.bricks.iter().any(|own| own.to_string() == brick.to_string());

@@ -156,6 +156,7 @@ mod tests {
             password: String::new(),
             task: None,
             preserved: Vec::new(),
+            quota: None,
             state: gluster_api::VolumeState::Started,
             version: 1,
         }

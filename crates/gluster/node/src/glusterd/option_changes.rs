@@ -1,6 +1,7 @@
 //! `volume set` and `volume reset`. An unsupported setting cannot be added, and a stored one can always be
 //! removed.
 
+use gluster_api::quota::{DEEM_STATFS, INODE_QUOTA, QUOTA};
 use gluster_api::{Refusal, Response};
 use gluster_conf::findings::{self, Component, Finding};
 use gluster_conf::options::{self, OP_VERSION, OP_VERSION_10};
@@ -14,8 +15,8 @@ use super::server::Glusterd;
 use super::{holding, raft_log_path, store_files};
 
 /// The options that GlusterFS rejects in `volume set`, because it changes them with dedicated commands.
-/// Lockstep lacks those commands.
-const SWITCHED_ELSEWHERE: [&str; 3] = ["features.quota", "features.inode-quota", "features.bitrot"];
+/// Lockstep accepts switching one off while it holds a volume.
+const SWITCHED_ELSEWHERE: [&str; 3] = [QUOTA, INODE_QUOTA, "features.bitrot"];
 
 /// Whether `typed` names an option that is unsupported with some value.
 fn is_unsupported(typed: &str) -> bool {
@@ -48,6 +49,9 @@ impl Glusterd {
         for (key, value) in &typed {
             let key: &str = options::key_in(key, pool.release())?;
             volume.map_or(Ok(()), |volume| check_disperse_option(volume, key, value))?;
+            if key == DEEM_STATFS && volume.is_some_and(|volume| !volume.has_quota()) {
+                return Refusal::new(format!("Cannot set {key}. Enable quota first."));
+            }
         }
         findings::check_set(&typed)?;
         if let (None, [(key, value)]) = (volume, &typed[..])
@@ -61,6 +65,7 @@ impl Glusterd {
             && let Ok(key) = options::key(key)
             && SWITCHED_ELSEWHERE.contains(&key)
             && options::is_on(&volume.options, key)
+            && (volume.quota.is_none() || ![QUOTA, INODE_QUOTA].contains(&key))
             && options::boolean(value) == Some(false)
         {
             return self.reset_option(pool, name, Some(key.to_owned()));
@@ -80,6 +85,14 @@ impl Glusterd {
         name: String,
         key: Option<String>,
     ) -> Result<Response, Refusal> {
+        if let (Ok(volume), Some(Ok(key @ (QUOTA | INODE_QUOTA)))) =
+            (pool.volume(&name), key.as_deref().map(options::key))
+            && (volume.quota.is_some() || !options::is_on(&volume.options, key))
+        {
+            return Refusal::new(format!(
+                "'gluster volume reset <VOLNAME> {key}' is deprecated. Use 'gluster volume quota <VOLNAME> disable' instead."
+            ));
+        }
         self.change_options(
             pool,
             &name,

@@ -64,18 +64,21 @@ impl Glusterd {
                 }
             })
             .collect();
+        let daemon = |role: ProcessRole, pid: Option<u32>| ProcessStatus {
+            role,
+            server: self.id,
+            host: host.clone(),
+            pid,
+            port: 0,
+            disk: None,
+            clients: Vec::new(),
+            pending_heals: None,
+        };
         if volume.wants_self_heal() && !processes.is_empty() {
-            let pid = self.processes.self_heal_pid(volume);
-            processes.push(ProcessStatus {
-                role: ProcessRole::SelfHeal,
-                server: self.id,
-                host,
-                pid,
-                port: 0,
-                disk: None,
-                clients: Vec::new(),
-                pending_heals: None,
-            });
+            processes.push(daemon(ProcessRole::SelfHeal, self.processes.self_heal_pid(volume)));
+        }
+        if volume.wants_quota_daemon() {
+            processes.push(daemon(ProcessRole::Quota, self.quota_daemon_pid()));
         }
         Ok(processes)
     }

@@ -26,6 +26,7 @@ pub fn run(glusterd: &Glusterd, committed: &Receiver<Committed>) {
         glusterd
             .raft_transport
             .retain(|number| pool.peers.iter().any(|peer| super::consensus::raft_id(peer.id) == number));
+        glusterd.suspend_quota_supervision();
         if is_replicated && let Err(error) = glusterd.write_store(&before, &pool) {
             tracing::error!("cannot write the store in {}: {error}", glusterd.settings.directory.display());
         }
@@ -57,6 +58,7 @@ pub fn run(glusterd: &Glusterd, committed: &Receiver<Committed>) {
                 glusterd.processes.stop_self_heal(volume);
             }
         }
+        glusterd.reconcile_quota(&pool);
         glusterd.watchers.notify_changed(|key, is_local| glusterd.client_volfile(&pool, key, is_local));
         glusterd.peer_monitor.record_reconciled(&pool);
         glusterd.configuration.record_reconciled();
@@ -87,6 +89,7 @@ impl Glusterd {
         let still_served: HashSet<String> =
             served.into_iter().flat_map(|volume| &volume.bricks).map(Brick::to_string).collect();
         for brick in self.local_bricks(old).filter(|brick| !still_served.contains(&brick.to_string())) {
+            self.stop_quota_crawls(old, brick);
             self.processes.stop_brick(&old.name, brick);
         }
         for brick in old.bricks.iter().filter(|brick| {

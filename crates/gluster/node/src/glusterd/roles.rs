@@ -29,6 +29,7 @@ pub fn required(request: &Request) -> Role {
         // These reveal the volume's password or users' file names, or write files as root.
         Volfile { .. }
         | Statistics { query: StatisticsQuery::Busiest { .. }, .. }
+        | Quota { .. }
         | Statedump { .. }
         | GetState { .. } => Role::Admin,
         Start { force: true, .. }

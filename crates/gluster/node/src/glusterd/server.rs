@@ -17,6 +17,7 @@ use super::peers::{
 };
 use super::pool_secret::PoolSecret;
 use super::processes::Processes;
+use super::quota_daemon::QuotaLock;
 use super::rebalance_processes::RebalanceProcesses;
 use super::server_quorum::WithheldBricks;
 use super::settings::Settings;
@@ -33,6 +34,7 @@ pub struct Glusterd {
     pub processes: Processes,
     /// The rebalance processes that glusterd has started on this server.
     pub rebalance: RebalanceProcesses,
+    pub quota_lock: QuotaLock,
     /// The bricks that wait for server quorum.
     pub withheld_bricks: WithheldBricks,
     /// The pool configuration that this server has applied, and how far it has got in updating its files and
@@ -67,6 +69,7 @@ impl Glusterd {
             settings,
             id,
             processes,
+            quota_lock: QuotaLock::default(),
             withheld_bricks: WithheldBricks::default(),
             configuration: Configuration::new(committed),
             address_book: AddressBook::default(),

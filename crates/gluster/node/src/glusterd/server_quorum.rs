@@ -128,6 +128,7 @@ fn changed_volume(request: &Request) -> Option<&str> {
         | Request::CommitBrick { volume, .. }
         | Request::StartRebalance { volume, .. }
         | Request::SetHealing { volume, .. }
+        | Request::Quota { volume, .. }
         | Request::Profile { volume, .. } => Some(volume),
         _ => None,
     }

@@ -62,6 +62,8 @@ impl Glusterd {
     pub(super) fn write_files(&self, volume: &Volume, release: Release) -> io::Result<()> {
         let directory = self.settings.volume_directory(&volume.name);
         std::fs::create_dir_all(directory.join("bricks"))?;
+        self.schedule_quota_crawls(volume)?;
+        write_limits(&directory, volume)?;
         let name = &volume.name;
         let client = |trust| volgen::client(volume, trust, release);
         write_if_changed(&directory.join(format!("{name}.tcp-fuse.vol")), &client(Trust::Untrusted))?;
@@ -128,4 +130,18 @@ impl Glusterd {
             },
         )
     }
+}
+
+/// Writes `quota.conf` and `quota.cksum` into the volume's directory, or removes them if quota has been disabled.
+fn write_limits(directory: &Path, volume: &Volume) -> io::Result<()> {
+    let Some(record) = &volume.quota else { return Ok(()) };
+    let (conf, checksum): (PathBuf, PathBuf) = (directory.join("quota.conf"), directory.join("quota.cksum"));
+    if !volume.has_quota() {
+        return [conf, checksum].iter().filter(|path| path.exists()).try_for_each(std::fs::remove_file);
+    }
+    let bytes: Vec<u8> = store::quota::conf(record);
+    if !std::fs::read(&conf).is_ok_and(|stored| stored == bytes) {
+        store_files::write_atomically(&conf, &bytes, 0o600)?;
+    }
+    store_files::replace(&checksum, &store::quota::checksum(record))
 }

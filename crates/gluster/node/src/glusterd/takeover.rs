@@ -4,6 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Context, ensure};
+use gluster_api::quota::QuotaRecord;
 use gluster_conf::options::OP_VERSION_11;
 use gluster_engine::pool::{Peer, Pool};
 use gluster_engine::store;
@@ -52,7 +53,11 @@ pub fn pool(settings: &Settings, id: Uuid) -> anyhow::Result<Option<Pool>> {
         let bricks: Result<Vec<StoreFile>, _> =
             files(&directory.join("bricks")).iter().map(|path| read(path)).collect();
         let volume = store::read_volume(&name, &read(&directory.join("info"))?, &bricks?);
-        volumes.push(volume.with_context(|| settings.directory.display().to_string())?);
+        let mut volume = volume.with_context(|| settings.directory.display().to_string())?;
+        if let Some(record) = &mut volume.quota {
+            read_limits(&directory, record)?;
+        }
+        volumes.push(volume);
     }
     let own = volumes.iter().flat_map(|volume| &volume.bricks).find(|brick| brick.server == id);
     let mut peers = vec![Peer { id, names: own.map(|brick| brick.host.clone()).into_iter().collect() }];
@@ -67,6 +72,22 @@ pub fn pool(settings: &Settings, id: Uuid) -> anyhow::Result<Option<Pool>> {
     }
     let op_version: Option<u32> = op_version(settings)?;
     Ok(Some(Pool { peers, volumes, options, options_version, is_handed_back: false, op_version }))
+}
+
+/// Reads `quota.conf` and `quota.cksum` from a volume's directory. GlusterFS takes a missing file for an empty one.
+fn read_limits(directory: &Path, record: &mut QuotaRecord) -> anyhow::Result<()> {
+    let (conf, checksum) = (directory.join("quota.conf"), directory.join("quota.cksum"));
+    if conf.exists() {
+        let limits = || anyhow::Ok(store::quota::read_conf(&fs::read(&conf)?)?);
+        record.limits = limits().with_context(|| conf.display().to_string())?;
+    }
+    if checksum.exists()
+        && let Some(version) = read(&checksum)?.get("version")
+    {
+        record.conf_version =
+            version.parse().with_context(|| format!("{}: `version=` is not a number", checksum.display()))?;
+    }
+    Ok(())
 }
 
 /// Reads the `operating-version` from `glusterd.info`.

@@ -14,10 +14,13 @@ use super::server::Glusterd;
 use super::store_files;
 
 impl Glusterd {
-    /// The volfile of a client or a self-heal daemon. Only root on this server (`is_local`) gets the bricks'
+    /// The volfile of a client or a daemon. Only root on this server (`is_local`) gets the bricks'
     /// credentials.
     pub(super) fn client_volfile(&self, pool: &Pool, key: &str, is_local: bool) -> Option<String> {
         let key = key.trim_start_matches('/');
+        if key == "gluster/quotad" {
+            return store_files::text(&self.quota_daemon_volfile()).ok().filter(|_| is_local);
+        }
         if let Some(name) = key.strip_prefix("shd/") {
             let is_healed = |volume: &&Volume| volume.is_redundant() || volume.has_foreign_layout();
             let volume = pool.volume(name).ok().filter(|volume| is_local && is_healed(volume))?;

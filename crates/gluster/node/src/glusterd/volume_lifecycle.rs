@@ -130,7 +130,10 @@ impl Glusterd {
             else {
                 return;
             };
-            if processes.iter().all(|process| process.role == ProcessRole::SelfHeal || is_done(process)) {
+            if processes
+                .iter()
+                .all(|process| !matches!(process.role, ProcessRole::Brick(_)) || is_done(process))
+            {
                 return;
             }
             std::thread::sleep(POLL);

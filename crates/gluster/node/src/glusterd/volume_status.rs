@@ -8,7 +8,7 @@ use super::peers::{PeerReply, PeerRequest};
 use super::server::Glusterd;
 
 impl Glusterd {
-    /// `volume status`: the bricks in volume order, then the self-heal daemons, this server's first.
+    /// `volume status`: the bricks in volume order, then the daemons, this server's first.
     pub(super) fn status(
         &self,
         pool: &Pool,
@@ -25,7 +25,7 @@ impl Glusterd {
                 let spec = spec.to_string();
                 volume.bricks.iter().position(|brick| brick.to_string() == spec).unwrap_or(usize::MAX - 1)
             }
-            ProcessRole::SelfHeal => usize::MAX,
+            ProcessRole::SelfHeal | ProcessRole::Quota => usize::MAX,
         };
         all.sort_by_key(position);
         for process in &mut all {
@@ -39,9 +39,12 @@ impl Glusterd {
     /// Collects a volume's processes from all reachable servers.
     pub(super) fn processes_of(&self, volume: &Volume, in_depth: bool) -> Vec<ProcessStatus> {
         let mut servers: Vec<Uuid> = vec![self.id];
-        for brick in &volume.bricks {
-            if !servers.contains(&brick.server) {
-                servers.push(brick.server);
+        let pool = self.pool();
+        // Every server runs a quota daemon.
+        let others = pool.peers.iter().map(|peer| peer.id).filter(|_| volume.wants_quota_daemon());
+        for server in volume.bricks.iter().map(|brick| brick.server).chain(others) {
+            if !servers.contains(&server) {
+                servers.push(server);
             }
         }
         let request = |_| PeerRequest::Status { volume: volume.name.clone(), in_depth };

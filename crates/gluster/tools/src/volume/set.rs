@@ -2,7 +2,7 @@
 
 use std::io::ErrorKind;
 
-use gluster_api::Request;
+use gluster_api::{Request, Volume};
 use gluster_conf::groups;
 
 use super::{Messages, execute_and_format};
@@ -79,13 +79,20 @@ fn read_group(group: &str) -> Result<Vec<(String, String)>, Failure> {
 ///
 /// # Errors
 /// If `glusterd` refuses.
-pub fn reset(gluster: &Cli, name: &str, key: Option<&str>) -> Result<String, Failure> {
+pub fn reset(gluster: &Cli, name: &str, key: Option<&str>, force: bool) -> Result<String, Failure> {
     let key = key.filter(|key| *key != "all").map(str::to_owned);
+    // The switches of quota stay even with `force`, which only changes the message.
+    let is_protected = |volume: &Volume| volume.name == name && volume.quota.is_some();
+    let output: &str = if key.is_none() && !force && gluster.volumes()?.iter().any(is_protected) {
+        "All unprotected fields were reset. To reset the protected fields, use 'force'."
+    } else {
+        "reset volume successful"
+    };
     let words = Messages {
         command: "volume reset",
-        done: "volume reset: success: reset volume successful\n",
+        done: &format!("volume reset: success: {output}\n"),
         element: Some("volReset"),
-        output: "reset volume successful",
+        output,
         refused: None,
     };
     execute_and_format(gluster, &Request::Reset { volume: name.to_owned(), key }, &words)

@@ -120,6 +120,7 @@ fn select_processes(
         }
         "shd" => processes.retain(|status| status.role == ProcessRole::SelfHeal),
         "nfs" => return Err(Failure::Refused(format!("NFS server is disabled for volume {name}"))),
+        "quotad" if volume.has_quota() => processes.retain(|status| status.role == ProcessRole::Quota),
         "quotad" => return Err(Failure::Refused(format!("Volume {name} does not have quota enabled"))),
         "snapd" => return Err(Failure::Refused(format!("Volume {name} does not have uss enabled"))),
         "bitd" | "scrub" => {

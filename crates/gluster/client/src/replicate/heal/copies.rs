@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use gluster_format::brick;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{Lookup, PrePost, Reply, Request};
 use gluster_format::iatt::Iatt;
+use gluster_format::{brick, quota};
 
 use super::locked;
 use crate::Errno;
@@ -74,8 +74,9 @@ fn counts(changelog: Option<&Value<'_>>) -> [i32; 3] {
 
 /// Whether an xattr is specific to each brick, and therefore never healed (`afr_is_xattr_ignorable`).
 fn is_brick_local(name: &[u8]) -> bool {
-    const OWN: [&[u8]; 3] = [b"trusted.afr.", b"security.selinux", b"trusted.glusterfs.quota.size"];
-    OWN.iter().any(|own| name.starts_with(own))
+    const OWN: [&str; 4] = ["trusted.afr.", "security.selinux", quota::PREFIX, quota::PARENT_PREFIX];
+    let is_limit: bool = [quota::LIMIT, quota::LIMIT_OBJECTS].iter().any(|limit| name == limit.as_bytes());
+    !is_limit && OWN.iter().any(|own| name.starts_with(own.as_bytes()))
 }
 
 pub(super) fn differ<'a, K: PartialEq>(

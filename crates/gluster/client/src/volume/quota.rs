@@ -1,0 +1,199 @@
+//! Directory quota. Each brick counts its own files and has a copy of every limit. The client adds up the
+//! subvolumes' usage and sets the limits; the bricks enforce them.
+
+use futures_util::future::{join, join_all};
+use gluster_format::dict::{Dict, Value};
+use gluster_format::fop::{Lookup, PrePost, Reply, Request};
+use gluster_format::iatt::Iatt;
+use gluster_format::quota::{self, Limit, Usage};
+use gluster_format::{Gfid, ROOT};
+
+use super::Volume;
+use super::subvolume_inode::{dht_caller, optional};
+use crate::Errno;
+use crate::brick_set::BrickSet;
+use crate::healer_client::HealerClient;
+
+/// The xattrs with a directory's limits.
+pub(super) const LIMITS: [&str; 2] = [quota::LIMIT, quota::LIMIT_OBJECTS];
+
+/// A directory's usage and limits, on one brick, one subvolume or the whole volume.
+#[derive(Clone, Debug, Default)]
+pub struct DirectoryQuota {
+    pub attributes: Iatt,
+    /// `None` until the directory has been counted.
+    pub usage: Option<Usage>,
+    /// The values of [`LIMITS`].
+    limits: [Option<Limit>; 2],
+    /// The transport number of a brick that has the directory.
+    brick: usize,
+}
+
+impl DirectoryQuota {
+    /// The limit that is stored in the xattr `name`.
+    pub fn limit(&self, name: &str) -> Option<Limit> {
+        self.limits[LIMITS.iter().position(|own| *own == name)?]
+    }
+
+    fn merged(self, other: Self, combine: fn(Usage, Usage) -> Usage) -> Self {
+        let both: Option<Usage> = self.usage.zip(other.usage).map(|(own, other)| combine(own, other));
+        let limits = [0, 1].map(|at| self.limits[at].or(other.limits[at]));
+        Self { usage: both.or(self.usage).or(other.usage), limits, ..self }
+    }
+}
+
+/// Combines the bricks of one set. They count independently and can lag, so the largest figures are the latest.
+fn largest(one: Usage, other: Usage) -> Usage {
+    Usage {
+        bytes: one.bytes.max(other.bytes),
+        files: one.files.max(other.files),
+        directories: one.directories.max(other.directories),
+    }
+}
+
+/// Combines subvolumes. Each has different files, but the same directories.
+fn total(one: Usage, other: Usage) -> Usage {
+    Usage { directories: one.directories.max(other.directories), ..one + other }
+}
+
+/// Merges the successful results. Without one, fails with the most informative error.
+fn merge_all(
+    results: Vec<Result<DirectoryQuota, Errno>>,
+    combine: fn(Usage, Usage) -> Usage,
+) -> Result<DirectoryQuota, Errno> {
+    let error: Errno =
+        results.iter().filter_map(|it| it.as_ref().err().copied()).fold(Errno::NOTCONN, Errno::higher);
+    results.into_iter().flatten().reduce(|all, one| all.merged(one, combine)).ok_or(error)
+}
+
+impl Volume {
+    /// A directory's limits, and its usage on the subvolumes that reply. Takes no lock and repairs nothing,
+    /// because the brick that asks may be holding up a locked operation.
+    ///
+    /// # Errors
+    /// ENOENT or ESTALE if the directory does not exist; ENOTCONN if no brick replies.
+    pub async fn directory_quota(&self, gfid: Gfid) -> Result<DirectoryQuota, Errno> {
+        merge_all(join_all((0..self.subvolumes.len()).map(|at| self.subvolume_quota(at, gfid))).await, total)
+    }
+
+    async fn subvolume_quota(&self, at: usize, gfid: Gfid) -> Result<DirectoryQuota, Errno> {
+        let bricks = join_all(self.brick_numbers(at).into_iter().map(|brick| self.brick_quota(brick, gfid)));
+        if let Some(set) = self.disperse_set(at) {
+            let found: DirectoryQuota = merge_all(bricks.await, largest)?;
+            return Ok(DirectoryQuota { usage: found.usage.map(|usage| set.whole_usage(usage)), ..found });
+        }
+        let (mut bricks, found) = join(bricks, self.inode_on(at, gfid).lookup()).await;
+        // A replica that has missed deletions still counts the deleted files.
+        let current: BrickSet = found.map_or(BrickSet::NONE, |found| found.readable.data);
+        if current.iter().any(|replica| bricks[replica].is_ok()) {
+            bricks = current.iter().map(|replica| bricks[replica].clone()).collect();
+        }
+        merge_all(bricks, largest)
+    }
+
+    pub(super) async fn brick_quota(&self, brick: usize, gfid: Gfid) -> Result<DirectoryQuota, Errno> {
+        let xdata: Dict<'_> = quota::PUBLIC.iter().map(|name| (name.as_bytes(), Value::Uint(1))).collect();
+        let request = Request::Lookup(Lookup { gfid, xdata, ..Lookup::default() });
+        let answer = HealerClient::new(&self.transport, brick).call(request).await?;
+        let (reply, _) = answer.decode::<Reply<'_, PrePost>>()?;
+        let value = |name: &str| reply.xdata.get(name).and_then(Value::as_bytes);
+        let damaged = |why| {
+            tracing::warn!(gfid = %uuid::Uuid::from_bytes(gfid), %why, "a brick has a malformed quota xattr");
+            Errno::IO
+        };
+        let [space, objects] = LIMITS.map(|name| value(name).map(Limit::decode).transpose().map_err(damaged));
+        Ok(DirectoryQuota {
+            usage: value(quota::SIZE).map(Usage::decode).transpose().map_err(damaged)?,
+            limits: [space?, objects?],
+            attributes: reply.body.pre.clone(),
+            brick,
+        })
+    }
+
+    /// The path of a directory that [`Self::directory_quota`] has found.
+    pub async fn quota_path(&self, directory: &DirectoryQuota) -> Vec<u8> {
+        HealerClient::new(&self.transport, directory.brick).path(directory.attributes.gfid).await
+    }
+
+    /// Whether every connected brick has loaded a volfile with quota, and so stores limits under the right names.
+    pub async fn is_counted(&self) -> bool {
+        let bricks = (0..self.subvolumes.len()).flat_map(|at| self.brick_numbers(at));
+        let roots = join_all(bricks.map(|brick| self.brick_quota(brick, ROOT))).await;
+        roots.iter().flatten().all(|root| root.usage.is_some())
+    }
+
+    /// Resolves the path of a directory, and creates it on subvolumes that lack it. Follows no symbolic link.
+    ///
+    /// # Errors
+    /// ENOENT, ENOTDIR, or the bricks' error.
+    pub async fn directory_at(&self, path: &[u8]) -> Result<Gfid, Errno> {
+        let mut inodes = vec![self.root(&dht_caller()).await?.0];
+        for name in path.split(|byte| *byte == b'/') {
+            match (name, &inodes[..]) {
+                (b"" | b".", _) | (b"..", [_]) | (_, []) => {}
+                (b"..", _) => drop(inodes.pop()),
+                (_, [.., parent]) => inodes.push(self.lookup(&dht_caller(), parent, name).await?.0),
+            }
+        }
+        inodes.pop().filter(|inode| inode.is_directory()).map(|inode| inode.gfid).ok_or(Errno::NOTDIR)
+    }
+
+    /// Stores a directory's limit in the xattr `name` on every subvolume, or removes it.
+    ///
+    /// # Errors
+    /// ENODATA if there is no limit to remove; ENOTCONN if a subvolume is down, which would keep the old limit.
+    pub async fn set_quota_limit(&self, gfid: Gfid, name: &str, limit: Option<Limit>) -> Result<(), Errno> {
+        if !self.subvolumes.iter().all(|subvolume| subvolume.is_connected()) {
+            return Err(Errno::NOTCONN);
+        }
+        let mut outcome: Result<(), Errno> = Err(if limit.is_some() { Errno::NOENT } else { Errno::NODATA });
+        for at in 0..self.subvolumes.len() {
+            let changed: Result<(), Errno> = match limit {
+                Some(limit) => self.inode_on(at, gfid).set_xattr(name, &limit.encode()).await,
+                None => self.inode_on(at, gfid).remove_xattr(name).await,
+            };
+            // A subvolume that lacks the directory gets the limit when the directory is healed.
+            if changed != Err(Errno::NODATA) && optional(changed)?.is_some() {
+                outcome = Ok(());
+            }
+        }
+        outcome
+    }
+
+    /// Copies the root's limits to a new subvolume. Other directories get theirs when they are created there.
+    pub(super) async fn heal_root_limits(&self) -> Result<(), Errno> {
+        let whole: DirectoryQuota = self.directory_quota(ROOT).await?;
+        for (name, limit) in LIMITS.into_iter().filter_map(|name| Some((name, whole.limit(name)?))) {
+            for at in 0..self.subvolumes.len() {
+                if self.subvolume_quota(at, ROOT).await?.limit(name).is_none() {
+                    self.inode_on(at, ROOT).set_xattr(name, &limit.encode()).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn counted(bytes: i64, files: i64, directories: i64) -> Result<DirectoryQuota, Errno> {
+        Ok(DirectoryQuota { usage: Some(Usage { bytes, files, directories }), ..DirectoryQuota::default() })
+    }
+
+    #[test]
+    fn subvolumes_add_up_and_replicas_do_not() {
+        let limit = Limit { hard: 9, soft_percent: -1 };
+        let uncounted = Ok(DirectoryQuota { limits: [None, Some(limit)], ..DirectoryQuota::default() });
+        let results = vec![counted(512, 3, 2), Err(Errno::NOTCONN), uncounted, counted(1024, 1, 4)];
+        let volume: DirectoryQuota = merge_all(results.clone(), total).unwrap();
+        assert_eq!(volume.usage, Some(Usage { bytes: 1536, files: 4, directories: 4 }));
+        assert_eq!(LIMITS.map(|name| volume.limit(name)), [None, Some(limit)]);
+        assert_eq!(
+            merge_all(results, largest).unwrap().usage,
+            Some(Usage { bytes: 1024, files: 3, directories: 4 })
+        );
+        assert_eq!(merge_all(vec![Err(Errno::STALE), Err(Errno::NOTCONN)], total).unwrap_err(), Errno::STALE);
+    }
+}

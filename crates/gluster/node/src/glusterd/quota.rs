@@ -1,0 +1,138 @@
+//! `volume quota`. Limits are xattrs of directories, which a `gluster-quota` process reads and sets as a client of
+//! the volume. The pool records only which directories have them.
+
+use std::io::{self, Write};
+use std::process::{Output, Stdio};
+
+use gluster_api::quota::{LimitKind, QuotaCommand, QuotaFigures, QuotaListing, QuotaQuery, QuotaRow};
+use gluster_api::{Refusal, Response, Volume};
+use gluster_conf::options;
+use gluster_engine::pool::{Change, Pool, QuotaChange};
+use rustix::io::Errno;
+use uuid::Uuid;
+
+use super::brick_path::reason;
+use super::server::Glusterd;
+
+/// The soft percentage that selects `default-soft-limit`.
+const DEFAULT_SOFT_LIMIT: i64 = -1;
+
+/// Drops repeated and trailing slashes.
+fn canonical(path: &str) -> String {
+    let names: Vec<&str> = path.split('/').filter(|name| !name.is_empty()).collect();
+    format!("/{}", names.join("/"))
+}
+
+fn describe(errno: i32) -> String {
+    reason(&io::Error::from_raw_os_error(errno))
+}
+
+impl Glusterd {
+    pub(super) fn quota(&self, pool: &Pool, name: &str, command: QuotaCommand) -> Result<Response, Refusal> {
+        let volume: &Volume = pool.volume(name)?;
+        let propose = |change| self.propose(pool, Change::Quota { volume: name.to_owned(), change });
+        match command {
+            QuotaCommand::Enable => propose(QuotaChange::Enable)?,
+            QuotaCommand::EnableObjects => propose(QuotaChange::EnableObjects)?,
+            QuotaCommand::Disable => propose(QuotaChange::Disable)?,
+            QuotaCommand::Set { name, value } => propose(QuotaChange::Set { name, value })?,
+            QuotaCommand::List { kind, paths } => {
+                return self.list_limits(volume, kind, &paths).map(Response::Quota);
+            }
+            // A directory is recorded before it gets a limit and after it has lost it, so every limit is listed.
+            QuotaCommand::Limit { kind, path, hard, soft_percent } => {
+                let found: QuotaFigures = self.find_directory(volume, kind, &path)?;
+                propose(QuotaChange::AddLimit(found.gfid, kind))?;
+                let soft: i64 =
+                    soft_percent.or(found.limit.map(|(_, soft)| soft)).unwrap_or(DEFAULT_SOFT_LIMIT);
+                self.query(volume, &QuotaQuery::SetLimit(kind, found.gfid, Some((hard, soft))))?.map_err(
+                    |errno| {
+                        Refusal(format!(
+                            "setxattr of {} failed on {path}. Reason : {}",
+                            kind.xattr(),
+                            describe(errno)
+                        ))
+                    },
+                )?;
+            }
+            QuotaCommand::Remove { kind, path } => {
+                let found: QuotaFigures = self.find_directory(volume, kind, &path)?;
+                let failed = |errno: i32| {
+                    Refusal(format!("removexattr failed on {path}. Reason : {}", describe(errno)))
+                };
+                found.limit.ok_or_else(|| failed(Errno::NODATA.raw_os_error()))?;
+                // This normally changes nothing, but fails in time if the pool cannot be changed.
+                propose(QuotaChange::AddLimit(found.gfid, kind))?;
+                self.query(volume, &QuotaQuery::SetLimit(kind, found.gfid, None))?.map_err(failed)?;
+                propose(QuotaChange::RemoveLimit(found.gfid, kind))?;
+            }
+        }
+        Ok(Response::Done { remark: None })
+    }
+
+    fn list_limits(
+        &self,
+        volume: &Volume,
+        kind: LimitKind,
+        paths: &[String],
+    ) -> Result<QuotaListing, Refusal> {
+        volume.require_quota(kind)?;
+        let recorded = volume.quota.iter().flat_map(|record| &record.limits);
+        let gfids: Vec<Uuid> = recorded.filter(|(_, own)| *own == kind).map(|(gfid, _)| *gfid).collect();
+        let query: Option<QuotaQuery> = match paths {
+            [] => (!gfids.is_empty()).then_some(QuotaQuery::ByGfid(kind, gfids)),
+            _ => Some(QuotaQuery::ByPath(kind, paths.iter().map(|path| canonical(path)).collect())),
+        };
+        let rows = query.map_or(Ok(Ok(Vec::new())), |query| self.query(volume, &query))?;
+        let default: Option<&str> = options::value(&volume.options, "features.default-soft-limit");
+        Ok(QuotaListing {
+            default_soft_limit: default.unwrap_or("80%").to_owned(),
+            rows: rows
+                .map_err(|errno| Refusal(format!("Cannot list limits. Reason : {}", describe(errno))))?,
+        })
+    }
+
+    fn find_directory(&self, volume: &Volume, kind: LimitKind, path: &str) -> Result<QuotaFigures, Refusal> {
+        volume.require_quota(kind)?;
+        let rows = self.query(volume, &QuotaQuery::ByPath(kind, vec![canonical(path)]))?;
+        let found = rows.and_then(|rows| rows.first().map_or(Err(Errno::IO.raw_os_error()), |row| row.1));
+        found.map_err(|errno| match Errno::from_raw_os_error(errno) {
+            Errno::NOENT | Errno::NOTDIR => Refusal(format!(
+                "Failed to get trusted.gfid attribute on path {path}. Reason : No such file or directory"
+            )),
+            _ => Refusal(format!("Failed to find the directory {path}. Reason : {}", describe(errno))),
+        })
+    }
+
+    /// Runs `gluster-quota query`. The inner error is the bricks' errno.
+    fn query(&self, volume: &Volume, query: &QuotaQuery) -> Result<Result<Vec<QuotaRow>, i32>, Refusal> {
+        let run = || -> io::Result<Result<Vec<QuotaRow>, i32>> {
+            let mut command = self.quota_command(volume);
+            command.arg("query").stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+            let mut child = command.spawn()?;
+            let input: Vec<u8> = serde_json::to_vec(query)?;
+            // The process reads all of its input before it writes.
+            let sent: io::Result<()> = child.stdin.take().map_or(Ok(()), |mut stdin| stdin.write_all(&input));
+            let Output { status, stdout, stderr } = child.wait_with_output()?;
+            if !status.success() {
+                return Err(io::Error::other(format!(
+                    "{status}: {}",
+                    String::from_utf8_lossy(&stderr).trim_end()
+                )));
+            }
+            sent.and(serde_json::from_slice(&stdout).map_err(io::Error::from))
+        };
+        run().map_err(|error| Refusal(format!("gluster-quota failed: {error}")))
+    }
+
+    /// A `gluster-quota` command for the volume, without its subcommand.
+    pub(super) fn quota_command(&self, volume: &Volume) -> std::process::Command {
+        let name: &str = &volume.name;
+        let mut command = self.processes.subcommand("gluster-quota");
+        command
+            .arg("--volfile")
+            .arg(self.settings.volume_directory(name).join(format!("trusted-{name}.tcp-fuse.vol")));
+        command.arg("--log-file").arg(self.settings.logs.join(format!("quota-{name}.log"))).current_dir("/");
+        command
+    }
+}
