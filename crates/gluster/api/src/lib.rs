@@ -19,5 +19,5 @@ pub use geometry::{DATA_BRICKS_MAX, Geometry};
 pub use gluster_conf::Refusal;
 pub use protocol::{BrickSpec, HealFeature, Implementation, Request, Response, control_socket};
 pub use statistics::{BrickStatistics, StatisticsQuery, TopFile};
-pub use status::{ClientStatus, DiskStatus, PeerStatus, ProcessRole, ProcessStatus};
+pub use status::{BrickTable, ClientStatus, DiskStatus, PeerStatus, ProcessRole, ProcessStatus, TableValues};
 pub use volume::{Brick, PROFILE_OPTIONS, Volume, VolumeState, default_options, volume_type};

@@ -6,7 +6,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::quota::{QuotaCommand, QuotaListing};
 use crate::rebalance::{NodeReport, RebalanceMode, RemovalStep};
-use crate::{Brick, BrickStatistics, Geometry, PeerStatus, ProcessStatus, Refusal, StatisticsQuery, Volume};
+use crate::{
+    Brick, BrickStatistics, BrickTable, Geometry, PeerStatus, ProcessStatus, Refusal, StatisticsQuery,
+    TableValues, Volume,
+};
 
 /// A self-heal feature that `volume heal` can enable or disable.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -186,6 +189,8 @@ pub enum Request {
     },
     /// `volume quota` and `volume inode-quota`.
     Quota { volume: String, command: QuotaCommand },
+    /// Reads a table of one running brick (`volume status … mem`, `inode`, `fd` and `callpool`).
+    BrickTable { volume: String, brick: BrickSpec, table: BrickTable },
     /// `get-state`: writes glusterd's state to a file.
     GetState {
         /// The directory in which `gluster get-state` writes its file. The default is the runtime directory.
@@ -259,6 +264,7 @@ pub enum Response {
     /// The recent self-heal crawls of each brick, in volume order.
     Crawls(Vec<(BrickSpec, Vec<CrawlEvent>)>),
     Quota(QuotaListing),
+    BrickTable(TableValues),
 }
 
 /// The path of glusterd's control socket, derived from that of its GlusterFS-compatible Unix socket.

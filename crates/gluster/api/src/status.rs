@@ -80,3 +80,16 @@ pub struct DiskStatus {
     pub inodes: u64,
     pub free_inodes: u64,
 }
+
+/// One of a brick's internal tables, with the bit that selects it in a status request (`GF_CLI_STATUS_*`).
+#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum BrickTable {
+    Memory = 0x1,
+    Inodes = 0x4,
+    Descriptors = 0x8,
+    Calls = 0x10,
+}
+
+/// The keys and values with which a brick describes a [`BrickTable`], such as `conn0.fdtable.openfds`.
+pub type TableValues = std::collections::BTreeMap<String, String>;

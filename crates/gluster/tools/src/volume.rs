@@ -1,5 +1,6 @@
 //! The `gluster volume` commands.
 
+mod brick_tables;
 mod healing;
 mod info;
 mod profiling;

@@ -179,7 +179,8 @@ pub fn status(volumes: &[(String, Vec<ProcessStatus>, Option<NodeState>)], view:
     done(vec![group("volStatus", [group("volumes", volumes)])])
 }
 
-fn process(status: &ProcessStatus, view: StatusView) -> Node {
+/// The elements with which every `node` of `volume status` begins.
+pub fn process_fields(status: &ProcessStatus) -> Vec<Node> {
     let (host, path) = match &status.role {
         ProcessRole::Brick(spec) => (spec.host.as_str(), spec.path.as_str()),
         ProcessRole::SelfHeal => ("Self-heal Daemon", status.host.as_str()),
@@ -189,7 +190,7 @@ fn process(status: &ProcessStatus, view: StatusView) -> Node {
         Some(_) if status.port != 0 => status.port.to_string(),
         _ => "N/A".to_owned(),
     };
-    let mut nodes = vec![
+    vec![
         text("hostname", host),
         text("path", path),
         text("peerid", status.server),
@@ -197,7 +198,11 @@ fn process(status: &ProcessStatus, view: StatusView) -> Node {
         text("port", &port),
         group("ports", [text("tcp", &port), text("rdma", "N/A")]),
         text("pid", status.pid.map_or(-1, i64::from)),
-    ];
+    ]
+}
+
+fn process(status: &ProcessStatus, view: StatusView) -> Node {
+    let mut nodes: Vec<Node> = process_fields(status);
     if let (StatusView::Disks, Some(disk)) = (view, &status.disk) {
         nodes.extend([
             text("sizeTotal", disk.total_bytes),

@@ -6,7 +6,9 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::Duration;
 
-use gluster_api::{BrickSpec, BrickStatistics, ClientStatus, StatisticsQuery, TopFile, Volume};
+use gluster_api::{
+    BrickSpec, BrickStatistics, BrickTable, ClientStatus, StatisticsQuery, TableValues, TopFile, Volume,
+};
 use gluster_format::crawl::HealOp;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::management::{BrickOp, BrickOpReply, STATUS_CLIENTS};
@@ -42,9 +44,7 @@ pub fn heal(socket: &Path, volume: &Volume, sets: &[u32], op: HealOp) -> io::Res
 /// # Errors
 /// If the brick does not reply, or rejects the request.
 pub fn clients(socket: &Path, brick: &str) -> io::Result<Vec<ClientStatus>> {
-    let input =
-        Dict::from_iter([(&b"cmd"[..], Value::Int(STATUS_CLIENTS)), (b"brick-name", Value::text(brick))]);
-    let output = call(socket, Brick::Status, brick, &input)?;
+    let output: Vec<u8> = status(socket, brick, STATUS_CLIENTS)?;
     let output = Dict::deserialize(&output).map_err(protocol_error)?;
     let count = output.number("clientcount").unwrap_or_default();
     let client = |number: i64| {
@@ -58,6 +58,22 @@ pub fn clients(socket: &Path, brick: &str) -> io::Result<Vec<ClientStatus>> {
         }
     };
     Ok((0..count.min(output.pairs.len() as i64)).map(client).collect())
+}
+
+/// Reads an internal table of the brick whose process listens at `socket`.
+///
+/// # Errors
+/// If the brick does not reply, or rejects the request.
+pub fn table(socket: &Path, brick: &str, table: BrickTable) -> io::Result<TableValues> {
+    let output: Vec<u8> = status(socket, brick, table as i64)?;
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    let pairs = Dict::deserialize(&output).map_err(protocol_error)?.pairs;
+    Ok(pairs.iter().map(|(key, value)| (text(key), text(value.as_text().unwrap_or_default()))).collect())
+}
+
+fn status(socket: &Path, brick: &str, subject: i64) -> io::Result<Vec<u8>> {
+    let input = Dict::from_iter([(&b"cmd"[..], Value::Int(subject)), (b"brick-name", Value::text(brick))]);
+    call(socket, Brick::Status, brick, &input)
 }
 
 /// Makes the process at `socket`, which serves several bricks, stop serving one.

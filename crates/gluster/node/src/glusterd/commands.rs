@@ -82,6 +82,9 @@ impl Glusterd {
             Request::Status { volume, in_depth } => {
                 return self.status(&pool, &volume, in_depth).map(Response::Status);
             }
+            Request::BrickTable { volume, brick, table } => {
+                return self.brick_table(pool.volume(&volume)?, &brick, table).map(Response::BrickTable);
+            }
             Request::Statistics { volume, brick, query } => {
                 return self.statistics(&pool, &volume, brick.as_ref(), query).map(Response::Statistics);
             }

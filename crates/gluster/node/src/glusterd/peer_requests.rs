@@ -113,6 +113,9 @@ impl Glusterd {
             PeerRequest::Statistics { volume, query } => {
                 self.local_statistics(&volume, &query).map_or_else(PeerReply::Refused, PeerReply::Statistics)
             }
+            PeerRequest::BrickTable { volume, path, table } => self
+                .local_brick_table(&volume, &path, table)
+                .map_or_else(PeerReply::Refused, PeerReply::BrickTable),
             PeerRequest::Signal { volume, path, signal } => {
                 done(self.signal_local(&volume, path.as_deref(), signal))
             }

@@ -8,7 +8,9 @@ mod auth;
 mod client;
 mod raft_transport;
 
-use gluster_api::{Brick, BrickStatistics, Implementation, ProcessStatus, Refusal, StatisticsQuery};
+use gluster_api::{
+    Brick, BrickStatistics, BrickTable, Implementation, ProcessStatus, Refusal, StatisticsQuery, TableValues,
+};
 use gluster_format::crawl::CrawlEvent;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -167,6 +169,8 @@ pub enum PeerRequest {
         #[serde(rename = "wanted")]
         query: StatisticsQuery,
     },
+    /// Reads a table of the running brick with this path.
+    BrickTable { volume: String, path: String, table: BrickTable },
     /// Sends `signal` to the volume's brick processes that run on the receiving server.
     Signal {
         volume: String,
@@ -244,13 +248,17 @@ pub enum PeerReply {
     /// The reply to `DirtyInodes`.
     Inodes(std::collections::BTreeSet<Uuid>),
     /// The reply to `Fragments`, with the paths of the first few inodes.
-    Fragments { fragments: Vec<Fragment>, paths: Vec<String> },
+    Fragments {
+        fragments: Vec<Fragment>,
+        paths: Vec<String>,
+    },
     /// A copy of the pool's Raft log, for a server that has lost its own.
     Log(LogCopy),
     /// The status of the processes that the replying server runs for the requested volume.
     Status(Vec<ProcessStatus>),
     /// The replying server's progress in the volume's rebalance or `remove-brick`.
     NodeState(gluster_api::rebalance::NodeState),
+    BrickTable(TableValues),
     /// The statistics of the server's running bricks.
     Statistics(Vec<BrickStatistics>),
     /// The recent crawls of each brick of the volume. Empty for the bricks of other servers.

@@ -14,6 +14,7 @@ pub fn required(request: &Request) -> Role {
         | OpVersion
         | WorkingDirectory
         | Status { .. }
+        | BrickTable { .. }
         | Task { .. }
         | Crawls { .. }
         | RebalanceStatus { stops: false, .. }

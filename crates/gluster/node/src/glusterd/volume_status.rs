@@ -1,9 +1,12 @@
 //! `volume status`: collects a volume's processes from the servers of the pool.
 
-use gluster_api::{ProcessRole, ProcessStatus, Refusal, Volume, VolumeState};
+use gluster_api::{
+    BrickSpec, BrickTable, ProcessRole, ProcessStatus, Refusal, TableValues, Volume, VolumeState,
+};
 use gluster_engine::pool::Pool;
 use uuid::Uuid;
 
+use super::brick_ops;
 use super::peers::{PeerReply, PeerRequest};
 use super::server::Glusterd;
 
@@ -34,6 +37,37 @@ impl Glusterd {
             }
         }
         Ok(all)
+    }
+
+    /// Reads one of a brick's tables through the brick's server.
+    pub(super) fn brick_table(
+        &self,
+        volume: &Volume,
+        spec: &BrickSpec,
+        table: BrickTable,
+    ) -> Result<TableValues, Refusal> {
+        let brick = volume.bricks.iter().find(|brick| BrickSpec::from(*brick) == *spec);
+        let brick = brick.ok_or_else(|| Refusal(format!("No brick {spec} in volume {}", volume.name)))?;
+        let request =
+            PeerRequest::BrickTable { volume: volume.name.clone(), path: brick.path.clone(), table };
+        match self.request(brick.server, request) {
+            Ok(PeerReply::BrickTable(values)) => Ok(values),
+            Ok(PeerReply::Refused(refusal)) => Err(refusal),
+            _ => Refusal::new(format!("{brick}: its server is down, or runs an earlier release")),
+        }
+    }
+
+    pub(super) fn local_brick_table(
+        &self,
+        name: &str,
+        path: &str,
+        table: BrickTable,
+    ) -> Result<TableValues, Refusal> {
+        let pool = self.pool();
+        let brick = self.local_bricks(pool.volume(name)?).find(|brick| brick.path == path);
+        let brick = brick.ok_or_else(|| Refusal(format!("{path} is not a brick of volume {name}")))?;
+        brick_ops::table(&self.processes.brick_socket(name, brick), path, table)
+            .map_err(|error| Refusal(format!("{brick}: {error}")))
     }
 
     /// Collects a volume's processes from all reachable servers.

@@ -1,8 +1,11 @@
 //! The `volume status` command.
 
 use gluster_api::rebalance::{NodeState, aggregate};
-use gluster_api::{BrickSpec, ProcessRole, ProcessStatus, Request, Response, Volume, VolumeState};
+use gluster_api::{
+    BrickSpec, BrickTable, ProcessRole, ProcessStatus, Request, Response, Volume, VolumeState,
+};
 
+use super::brick_tables::{self, BrickWithTable};
 use crate::session::{Cli, Failure, unexpected_response, usage_error};
 use crate::syntax::expand_abbreviation;
 use crate::xml::StatusView;
@@ -10,6 +13,14 @@ use crate::{text, xml};
 
 /// The keywords that select what upstream's `volume status` shows.
 const VIEWS: [&str; 8] = ["detail", "mem", "clients", "fd", "inode", "callpool", "tasks", "client-list"];
+
+/// The keywords that select an internal table of the bricks.
+const TABLES: [(&str, BrickTable); 4] = [
+    ("mem", BrickTable::Memory),
+    ("inode", BrickTable::Inodes),
+    ("fd", BrickTable::Descriptors),
+    ("callpool", BrickTable::Calls),
+];
 
 /// Runs `volume status` and returns its output.
 ///
@@ -30,15 +41,22 @@ pub fn status(gluster: &Cli, words: &[&str]) -> Result<String, Failure> {
         [name, only, word] => (*name, Some(*only), Some(about(word).ok_or_else(|| invalid(word))?)),
         _ => return Err(usage_error()),
     };
-    let about = match about {
+    let table: Option<BrickTable> =
+        TABLES.iter().find(|(word, _)| about == Some(word)).map(|(_, table)| *table);
+    if let (Some(_), Some(daemon @ ("shd" | "quotad"))) = (table, only) {
+        return Err(Failure::Refused(format!(
+            "Lockstep shows these tables only for bricks, not for {daemon}"
+        )));
+    }
+    let about = match about.filter(|_| table.is_none()) {
         None => StatusView::Processes,
         Some("detail") => StatusView::Disks,
         Some("clients") => StatusView::Clients,
         Some("tasks") => StatusView::Tasks,
         Some(other) => {
             return Err(Failure::Refused(format!(
-                "volume status … {other} is not a part of Lockstep: `gluster volume statedump VOLNAME` writes the bricks' \
-                 state to files"
+                "volume status … {other} is not a part of Lockstep: `gluster volume status VOLNAME clients` lists the \
+                 bricks' clients"
             )));
         }
     };
@@ -76,6 +94,18 @@ pub fn status(gluster: &Cli, words: &[&str]) -> Result<String, Failure> {
             Err(failure) => return Err(failure),
         }
     }
+    if let Some(table) = table {
+        let mut nodes: Vec<xml::Node> = Vec::new();
+        for (name, processes, _) in &shown {
+            let bricks: Vec<BrickWithTable> = read_tables(gluster, name, processes, table)?;
+            match gluster.options.is_xml {
+                true => nodes.push(brick_tables::xml(name, table, &bricks)),
+                false => output += &brick_tables::text(name, table, &bricks),
+            }
+        }
+        let document = || xml::done(vec![xml::group("volStatus", [xml::group("volumes", nodes)])]);
+        return Ok(if gluster.options.is_xml { document() } else { output });
+    }
     if gluster.options.is_xml {
         return Ok(xml::status(&shown, about));
     }
@@ -91,6 +121,30 @@ pub fn status(gluster: &Cli, words: &[&str]) -> Result<String, Failure> {
         };
     }
     Ok(output)
+}
+
+/// Fetches a table from each running brick among `processes`.
+fn read_tables(
+    gluster: &Cli,
+    name: &str,
+    processes: &[ProcessStatus],
+    table: BrickTable,
+) -> Result<Vec<BrickWithTable>, Failure> {
+    let mut bricks: Vec<BrickWithTable> = Vec::new();
+    for status in processes {
+        let ProcessRole::Brick(brick) = &status.role else { continue };
+        let read = |_| match gluster.request(&Request::BrickTable {
+            volume: name.to_owned(),
+            brick: brick.clone(),
+            table,
+        })? {
+            Response::BrickTable(values) => Ok(values),
+            Response::Refused(refusal) => Err(Failure::Refused(refusal.0)),
+            _ => Err(unexpected_response()),
+        };
+        bricks.push((status.clone(), status.pid.map(read).transpose()?));
+    }
+    Ok(bricks)
 }
 
 /// Fetches the volume's rebalance or `remove-brick`, summed over its servers.
