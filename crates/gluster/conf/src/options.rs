@@ -71,14 +71,8 @@ pub fn all() -> impl Iterator<Item = &'static VolumeOption> {
     TABLE.iter()
 }
 
-/// The switches that a brick accepts in its volfile, but that `glusterd` cannot manage.
-const UNMANAGED: [(&str, Support); 1] = [("features.trash", class::TRASH)];
-
 /// How far Lockstep supports a volume option with this value, or `None` if the full key is unknown.
 pub fn support(key: &str, value: &str) -> Option<Support> {
-    if let Some((_, support)) = UNMANAGED.iter().find(|(own, _)| *own == key) {
-        return Some(if boolean(value) == Some(false) { NEUTRAL } else { *support });
-    }
     match key.strip_prefix(USER) {
         Some("smb" | "cifs") if boolean(value) == Some(true) => Some(class::SAMBA),
         Some(_) => Some(Support::Implemented),

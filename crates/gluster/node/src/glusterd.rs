@@ -52,6 +52,7 @@ mod statistics;
 mod store_files;
 mod store_writer;
 mod takeover;
+mod trash;
 mod volfiles;
 mod volume_lifecycle;
 mod volume_status;

@@ -32,7 +32,7 @@ fn a_pool_of_glusterfs_is_held_repaired_and_adopted() {
         "mkdir /bricks && mount -t tmpfs bricks /bricks && /usr/sbin/glusterd -p /run/glusterd.pid && \
          g='/usr/sbin/gluster --mode=script volume' && \
          $g create plain 10.1.0.2:/bricks/plain force && $g create kept 10.1.0.2:/bricks/kept force && \
-         $g set kept features.worm-file-level on && $g set plain features.trash on",
+         $g set kept features.worm-file-level on && $g set plain features.leases on",
     );
     lab.inside("a", STOP_GLUSTERD);
     // Simulate the state after a reboot, with leftovers of quota, an unknown key and CRLF line endings.
@@ -50,7 +50,7 @@ fn a_pool_of_glusterfs_is_held_repaired_and_adopted() {
         "setting-held",
         "features.worm-file-level=on",
         "setting-unsupported",
-        "features.trash=on",
+        "features.leases=on",
         "future.option",
     ] {
         assert!(status.contains(word), "{word} in {status}");
@@ -63,7 +63,7 @@ fn a_pool_of_glusterfs_is_held_repaired_and_adopted() {
 
     lab.inside(
         "a",
-        "gluster volume set kept features.worm-file-level off && gluster volume reset plain features.trash",
+        "gluster volume set kept features.worm-file-level off && gluster volume reset plain features.leases",
     );
     lab.wait_until(TIMEOUT, "a", &runs("kept"));
     let restart =

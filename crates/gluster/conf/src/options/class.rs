@@ -92,4 +92,3 @@ pub const STATEDUMP_PATH: Support =
 pub const STATIC_AUTH: Support =
     Unsupported(Degraded, "bricks always disconnect a client that is no longer allowed");
 pub const TRANSPORT: Support = Unsupported(Degraded, "Lockstep serves only TCP");
-pub const TRASH: Support = Unsupported(Degraded, "bricks do not keep deleted files");

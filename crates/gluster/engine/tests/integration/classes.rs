@@ -154,7 +154,7 @@ fn tuning_and_switching_off_are_accepted() {
 #[test]
 fn a_hold_reaches_only_what_would_ignore_the_setting() {
     let held = |volume: Volume| [Component::Clients, Component::Bricks].map(|part| volume.is_held(part));
-    assert_eq!(held(with("nfs.disable=off\nfeatures.trash=on")), [false; 2]);
+    assert_eq!(held(with("nfs.disable=off\nfeatures.leases=on")), [false; 2]);
     assert_eq!(held(with("features.shard=on\nserver.ssl=on\nclient.ssl=on")), [false; 2]);
     assert_eq!(held(with("thin_arbiter_count=1")), [true, false]);
     assert_eq!(held(with("secondary1=id:ssh://far::copy")), [true; 2]);

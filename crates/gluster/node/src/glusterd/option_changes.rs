@@ -49,6 +49,7 @@ impl Glusterd {
         for (key, value) in &typed {
             let key: &str = options::key_in(key, pool.release())?;
             volume.map_or(Ok(()), |volume| check_disperse_option(volume, key, value))?;
+            volume.map_or(Ok(()), |volume| self.check_trash_option(pool, volume, key, value))?;
             if key == DEEM_STATFS && volume.is_some_and(|volume| !volume.has_quota()) {
                 return Refusal::new(format!("Cannot set {key}. Enable quota first."));
             }

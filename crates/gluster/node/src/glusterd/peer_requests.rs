@@ -107,6 +107,9 @@ impl Glusterd {
                 self.await_volume(&volume);
                 done(self.pool().volume(&volume).and_then(|volume| brick_path::check_marks(volume, self.id)))
             }
+            PeerRequest::CheckTrashName { volume, name } => done(
+                self.pool().volume(&volume).and_then(|volume| self.check_local_trash_name(volume, &name)),
+            ),
             PeerRequest::Status { volume, in_depth } => {
                 self.local_status(&volume, in_depth).map_or_else(PeerReply::Refused, PeerReply::Status)
             }

@@ -157,6 +157,8 @@ pub enum PeerRequest {
     ForgetBrick { path: String, volume_id: Uuid },
     /// Checks that the volume's brick directories exist and have its id.
     CheckBricks { volume: String },
+    /// Checks that the volume's bricks can rename their trash directories to `name`.
+    CheckTrashName { volume: String, name: String },
     /// Lists the volume's processes.
     Status {
         volume: String,
