@@ -20,4 +20,6 @@ pub use gluster_conf::Refusal;
 pub use protocol::{BrickSpec, HealFeature, Implementation, Request, Response, control_socket};
 pub use statistics::{BrickStatistics, StatisticsQuery, TopFile};
 pub use status::{BrickTable, ClientStatus, DiskStatus, PeerStatus, ProcessRole, ProcessStatus, TableValues};
-pub use volume::{Brick, PROFILE_OPTIONS, Volume, VolumeState, default_options, volume_type};
+pub use volume::{
+    Brick, PROFILE_OPTIONS, THIN_ARBITER_SETS_MAX, Volume, VolumeState, default_options, volume_type,
+};

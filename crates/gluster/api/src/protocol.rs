@@ -70,6 +70,9 @@ pub enum Request {
         /// Skip the safety checks on brick placement.
         force: bool,
     },
+    /// `volume create … replica 2 thin-arbiter 1`. It is a request of its own, so that an earlier release rejects it
+    /// instead of creating a plain replica.
+    CreateWithThinArbiter { volume: String, bricks: Vec<BrickSpec>, thin_arbiter: BrickSpec, force: bool },
     /// Starts the volume's bricks (`volume start`).
     Start {
         volume: String,

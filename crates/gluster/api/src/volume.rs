@@ -9,7 +9,7 @@ use uuid::Uuid;
 
 use crate::quota::{QUOTA, QuotaRecord};
 use crate::rebalance::Task;
-use crate::{Geometry, Refusal};
+use crate::{BrickSpec, Geometry, Refusal};
 
 /// Both options are on while a volume is profiled (`glusterd_is_profile_on`).
 pub const PROFILE_OPTIONS: [&str; 2] = ["diagnostics.count-fop-hits", "diagnostics.latency-measurement"];
@@ -19,6 +19,16 @@ const UNCOUNTED_QUOTA: Support = Support::Unsupported(
     Risk::Unsafe,
     "an earlier release of Lockstep stopped counting; disable quota, enable it and set the limits again",
 );
+
+/// The most replica sets with a thin arbiter. With more, GlusterFS's volfiles mix up bricks and thin arbiters.
+pub const THIN_ARBITER_SETS_MAX: usize = 2;
+
+const MISPLACED_THIN_ARBITER: Support =
+    Support::Unsupported(Risk::Unsafe, "Lockstep has thin arbiters only for one or two replica sets");
+
+/// The class of a thin arbiter whose `thin_arbiter_count` Lockstep's first release dropped at `adopt`.
+const DROPPED_THIN_ARBITER: Support =
+    Support::Unsupported(Risk::Degraded, "an earlier release of Lockstep made this volume a plain replica");
 
 /// The numbers of `gf1_cluster_type`.
 pub mod volume_type {
@@ -74,6 +84,9 @@ pub struct Volume {
     /// `None` unless quota has been enabled, or taken over, by a release that counts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quota: Option<QuotaRecord>,
+    /// The directory of the thin arbiter that all replica sets share. Its host need not be in the pool.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub thin_arbiter: Option<BrickSpec>,
 }
 
 /// A directory on one server that stores part of a volume.
@@ -233,7 +246,21 @@ impl Volume {
             let setting: Option<Unsupported> = UNCOUNTED_QUOTA.check(format_args!("{QUOTA}=on"));
             found.extend(setting.map(|setting| Finding { setting, component: Component::Bricks }));
         }
+        if self.thin_arbiter.is_some() && self.subvolume_count() > THIN_ARBITER_SETS_MAX {
+            let setting: Option<Unsupported> = MISPLACED_THIN_ARBITER.check("thin_arbiter_count=1");
+            found.extend(setting.map(|setting| Finding { setting, component: Component::Clients }));
+        }
+        let stray = self.options.iter().filter(|(key, _)| key.starts_with("ta-brick-"));
+        let stray =
+            stray.filter_map(|(key, value)| DROPPED_THIN_ARBITER.check(format_args!("{key}={value}")));
+        found.extend(stray.map(|setting| Finding { setting, component: Component::Clients }));
         found
+    }
+
+    /// The name of the `protocol/client` translator through which a replica set reaches the thin arbiter. It is
+    /// numbered like a third brick of the set.
+    pub fn thin_arbiter_id(&self, set: usize) -> String {
+        format!("{}-ta-{}", self.name, 3 * set + 2)
     }
 
     /// The unsupported settings that are unsafe to ignore and prevent this component from serving the volume.
@@ -251,9 +278,9 @@ impl Volume {
 
     /// Whether the volume has a type that Lockstep's volfiles cannot describe, such as striped.
     pub fn has_foreign_layout(&self) -> bool {
-        findings::find(FileKind::Info, &self.preserved)
-            .iter()
-            .any(|finding| finding.setting.risk == Risk::Unsafe)
+        let is_unsafe = |finding: &Finding| finding.setting.risk == Risk::Unsafe;
+        findings::find(FileKind::Info, &self.preserved).iter().any(is_unsafe)
+            || self.thin_arbiter.is_some() && self.subvolume_count() > THIN_ARBITER_SETS_MAX
     }
 
     /// The volume's stored option keys that Lockstep does not know.

@@ -20,10 +20,16 @@ const DISTRIBUTING: [&str; 3] = ["cluster/distribute", "cluster/nufa", "cluster/
 /// The largest replica count: the number of bits in a `BrickSet`.
 const REPLICAS_MAX: usize = 32;
 
+/// The option of `cluster/replicate` that makes its third child a thin arbiter. It also marks that child.
+const THIN_ARBITER: &str = "thin-arbiter";
+
+/// A thin arbiter has no `glusterd` to map ports, and listens on `glusterd`'s port itself.
+const THIN_ARBITER_PORT: &str = "24007";
+
 /// A volume's topology: its bricks, their grouping into subvolumes, and the translators' options.
 #[derive(Clone, Debug, Default)]
 pub struct Graph {
-    /// The `protocol/client` translator of every brick.
+    /// The `protocol/client` translator of every brick and thin arbiter.
     pub bricks: Vec<Volume>,
     /// The replica sets, in the order in which `cluster/distribute` lists them.
     pub subvolumes: Vec<Subvolume>,
@@ -48,6 +54,8 @@ pub struct Subvolume {
     pub changelog_keys: Vec<String>,
     /// At least one brick's `protocol/client` has `strict-locks` on.
     pub has_strict_locks: bool,
+    /// The thin arbiter's index into [`Graph::bricks`], and the name of this replica set's file there.
+    pub(crate) thin_arbiter: Option<(usize, String)>,
     /// The `cluster/replicate` translator; empty for a single brick.
     pub replicate: Volume,
     /// The options of `cluster/disperse`, if this is a disperse set.
@@ -185,9 +193,6 @@ impl Graph {
             }
             "cluster/disperse" => node.children()?,
             "protocol/client" => vec![node],
-            "cluster/replicate" if node.volume.get("thin-arbiter").is_some() => {
-                return Err(Unsupported::Option("thin-arbiter"));
-            }
             "cluster/replicate" if node.volume.subvolumes.len() <= REPLICAS_MAX => {
                 subvolume.replicate = node.volume.clone();
                 node.children()?
@@ -204,11 +209,35 @@ impl Graph {
             subvolume.bricks.push(self.bricks.len());
             self.bricks.push(brick.volume.clone());
         }
+        if subvolume.replicate.get(THIN_ARBITER).is_some() {
+            self.split_off_thin_arbiter(&mut subvolume)?;
+        }
         if is_dispersed {
             subvolume.disperse = Some(DisperseOptions::read(node.volume, subvolume.has_strict_locks)?);
         }
         self.subvolumes.push(subvolume);
         Ok(())
+    }
+
+    /// Takes the third child out of a replica set, because it stores no files.
+    fn split_off_thin_arbiter(&mut self, subvolume: &mut Subvolume) -> Result<(), Unsupported> {
+        let (&[_, _, index], Some(file)) = (&subvolume.bricks[..], subvolume.changelog_keys.pop()) else {
+            return Err(Unsupported::Option(THIN_ARBITER));
+        };
+        subvolume.bricks.pop();
+        subvolume.replicate.subvolumes.pop();
+        subvolume.thin_arbiter = Some((index, file));
+        let client: &mut Volume = &mut self.bricks[index];
+        client.options.push((THIN_ARBITER.to_owned(), "on".to_owned()));
+        if client.get("remote-port").is_none() {
+            client.options.push(("remote-port".to_owned(), THIN_ARBITER_PORT.to_owned()));
+        }
+        Ok(())
+    }
+
+    /// Whether one of [`Self::bricks`] is a thin arbiter.
+    pub fn is_thin_arbiter(brick: &Volume) -> bool {
+        brick.flag(THIN_ARBITER) == Some(true)
     }
 }
 
@@ -311,6 +340,17 @@ mod tests {
             mixed.unwrap_err(),
             Unsupported::Kind { kind: "cluster/disperse".into(), name: "ec".into() }
         );
+    }
+
+    #[test]
+    fn a_thin_arbiter_is_the_third_child_and_no_replica() {
+        let set =
+            |children: &str| format!("afr cluster/replicate option thin-arbiter c:/ta subvolumes {children}");
+        let Graph { bricks, subvolumes, .. } = read(&["c protocol/client", &set("a b c")]).unwrap();
+        assert_eq!((&subvolumes[0].bricks, subvolumes[0].changelog_keys.len()), (&vec![0, 1], 2));
+        assert_eq!(subvolumes[0].thin_arbiter, Some((2, "trusted.afr.c".to_owned())));
+        assert_eq!(bricks.iter().map(Graph::is_thin_arbiter).collect::<Vec<bool>>(), [false, false, true]);
+        assert_eq!(read(&[&set("a b")]).unwrap_err(), Unsupported::Option("thin-arbiter"));
     }
 
     #[test]

@@ -19,6 +19,7 @@ mod reading;
 mod replies;
 mod requested_xattrs;
 mod short_writes;
+mod thin_arbiter;
 mod transaction;
 
 use std::sync::{Arc, Weak};
@@ -64,6 +65,7 @@ pub(crate) struct Replicate {
     quorum: Quorum,
     /// The last brick is an arbiter: it stores names and changelogs but no file data.
     has_arbiter: bool,
+    thin_arbiter: Option<thin_arbiter::ThinArbiter>,
     /// `granular-entry-heal`: bricks index the individual names that need healing.
     has_granular_entry_heal: bool,
     /// `strict-locks`: POSIX locks are not reacquired unless a quorum of bricks has held them throughout.
@@ -126,6 +128,8 @@ impl Replicate {
             bricks,
             quorum,
             has_arbiter: options.get("arbiter-count") == Some("1"),
+            thin_arbiter: (subvolume.thin_arbiter.clone())
+                .map(|(index, file)| thin_arbiter::ThinArbiter { number: numbers[index], file }),
             has_granular_entry_heal: is_on("granular-entry-heal"),
             has_strict_locks: subvolume.has_strict_locks,
             ensures_durability: options.flag("ensure-durability").unwrap_or(true),
@@ -182,7 +186,9 @@ impl Replicate {
     pub fn is_served_by(&self, is_usable: impl Fn(usize) -> bool) -> bool {
         let usable: BrickSet =
             self.all().iter().filter(|replica| is_usable(self.bricks[*replica].number)).collect();
-        self.has_quorum(usable) && !usable.intersection(self.data_bricks()).is_empty()
+        let is_arbitrated: bool = usable == self.all()
+            || self.thin_arbiter.as_ref().is_none_or(|arbiter| is_usable(arbiter.number));
+        is_arbitrated && self.has_quorum(usable) && !usable.intersection(self.data_bricks()).is_empty()
     }
 
     /// Takes a snapshot of the current connections to the bricks.

@@ -150,7 +150,6 @@ mod tests {
             ("features/cdc", "mode", "client", "network.compression (features/cdc)"),
             (SHARD, "shard-block-size", "1KB", "features.shard-block-size=1KB"),
             ("encryption/crypt", "master-key", "secret", "encryption/crypt"),
-            (REPLICATE, "thin-arbiter", "c:/ta", "option thin-arbiter of cluster/replicate"),
             (REPLICATE, "arbiter-count", "2", "option arbiter-count of cluster/replicate"),
             (REPLICATE, "afr-dirty-xattr", "trusted.other", "option afr-dirty-xattr of cluster/replicate"),
             (REPLICATE, "quorum-type", "most", "cluster.quorum-type=most"),

@@ -39,7 +39,7 @@ impl Finding {
         let setting: Unsupported = file.support(key, value)?.check(format_args!("{key}={value}"))?;
         let component: Component = match (file, key) {
             (FileKind::Daemon | FileKind::Options, _) => Component::Management,
-            (_, "cluster.dht-xattr-name" | "thin_arbiter_count") => Component::Clients,
+            (_, "cluster.dht-xattr-name") => Component::Clients,
             _ => Component::Bricks,
         };
         Some(Self { setting, component })

@@ -80,10 +80,12 @@ impl Pool {
         Release::of(self.op_version())
     }
 
-    /// Whether Lockstep's first release would misread the pool: it lacks dispersal, quota and GlusterFS 11.
+    /// Whether Lockstep's first release would misread the pool: it lacks dispersal, quota, thin arbiters and GlusterFS 11.
     pub fn excludes_first_release(&self) -> bool {
         self.release() == Release::V11
-            || self.volumes.iter().any(|volume| volume.is_dispersed() || volume.quota.is_some())
+            || self.volumes.iter().any(|volume| {
+                volume.is_dispersed() || volume.quota.is_some() || volume.thin_arbiter.is_some()
+            })
     }
 
     /// How many servers must be up for server quorum (`cluster.server-quorum-ratio`).

@@ -5,7 +5,7 @@ pub mod quota;
 
 use gluster_api::quota::QuotaRecord;
 use gluster_api::rebalance::{RebalanceMode, Task};
-use gluster_api::{Brick, Geometry, Refusal, Volume, VolumeState, volume_type};
+use gluster_api::{Brick, BrickSpec, Geometry, Refusal, Volume, VolumeState, volume_type};
 use gluster_conf::findings::Finding;
 use gluster_conf::options::{self, OP_VERSION_10, Release};
 use gluster_conf::store::{FileKind, path_in_name};
@@ -16,6 +16,9 @@ use crate::pool::{Peer, Pool};
 
 /// The op-version that introduced dispersed volumes.
 const DISPERSE_OP_VERSION: u32 = 30_600;
+
+const THIN_ARBITER_COUNT: &str = "thin_arbiter_count";
+const THIN_ARBITER_BRICK: &str = "ta-brick-0";
 
 /// The peer state "Peer in Cluster" (`GD_FRIEND_STATE_BEFRIENDED`).
 const BEFRIENDED: u32 = 3;
@@ -83,7 +86,19 @@ pub fn volume(volume: &Volume, release: Release) -> StoreFile {
     if let Some(record) = &volume.quota {
         replace_or_append(&mut file, "quota-version", &record.xattr_version.to_string());
     }
-    with_options_and_bricks(file, volume, release)
+    let mut file: StoreFile = with_options_and_bricks(file, volume, release);
+    if let Some(BrickSpec { host, path }) = &volume.thin_arbiter {
+        let at: usize = file.0.iter().position(|(key, _)| key == "disperse_count").unwrap_or_default();
+        file.0.insert(at, (THIN_ARBITER_COUNT.to_owned(), "1".to_owned()));
+        file.push(THIN_ARBITER_BRICK, format!("{host}:{}", path_in_name(path)));
+    }
+    file
+}
+
+/// The thin arbiter as the store describes it: a brick on no server.
+pub fn thin_arbiter_brick(volume: &Volume) -> Option<Brick> {
+    let BrickSpec { host, path } = volume.thin_arbiter.clone()?;
+    Some(Brick { server: Uuid::nil(), host, path, id: volume.thin_arbiter_id(0) })
 }
 
 /// Generates `vols/VOLUME/info` as Lockstep's first release did. Servers compare this form at a takeover, so
@@ -305,7 +320,21 @@ pub fn read_volume(name: &str, info: &StoreFile, bricks: &[StoreFile]) -> Result
         task: None,
         preserved: preserved_fields(info),
         quota: None,
+        thin_arbiter: None,
     };
+    if info.get(THIN_ARBITER_COUNT).is_some_and(|count| count != "0") {
+        if number(THIN_ARBITER_COUNT)? != 1 || geometry != Geometry::replicated(2) {
+            return Err(missing(THIN_ARBITER_COUNT));
+        }
+        let line: String = text(THIN_ARBITER_BRICK)?;
+        let spec = |file: &StoreFile| {
+            Some(BrickSpec { host: file.get("hostname")?.into(), path: file.get("path")?.into() })
+        };
+        let unknown = || Refusal(format!("vols/{name}/bricks: no file describes the thin arbiter {line}"));
+        volume.thin_arbiter = Some(find(&line).and_then(spec).ok_or_else(unknown)?);
+    } else if let Some(line) = info.get(THIN_ARBITER_BRICK) {
+        volume.options.push((THIN_ARBITER_BRICK.to_owned(), line.to_owned()));
+    }
     if volume.has_quota() {
         volume.quota = Some(QuotaRecord { xattr_version: volume.quota_version(), ..QuotaRecord::default() });
     }

@@ -115,8 +115,12 @@ impl<'a> Graph<'a> {
             } else {
                 option.name
             };
+            let is_port: bool = name == "ta-remote-port";
+            let is_thin_arbiter = |node: &Node| self.volume.bricks.iter().all(|brick| brick.id != node.name);
             for node in self.nodes.iter_mut().filter(|node| node.kind == option.translator) {
-                set(node, name, value);
+                if !is_port || is_thin_arbiter(node) {
+                    set(node, if is_port { "remote-port" } else { name }, value);
+                }
             }
         }
     }

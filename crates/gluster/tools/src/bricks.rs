@@ -62,11 +62,13 @@ pub struct ReplicaOptions {
     pub replicas: Option<u32>,
     /// `arbiter 1` was given.
     pub has_arbiter: bool,
+    /// `thin-arbiter 1` was given.
+    pub has_thin_arbiter: bool,
     /// The counts of a dispersed volume, if one of their keywords was given.
     pub disperse: Option<DisperseOptions>,
 }
 
-/// Parses `replica N [arbiter 1]`, the counts of a dispersed volume and `transport tcp` in any order, and returns the remaining words.
+/// Parses `replica N [arbiter 1|thin-arbiter 1]`, the counts of a dispersed volume and `transport tcp` in any order, and returns the remaining words.
 ///
 /// # Errors
 /// If an option is invalid, repeated or unsupported.
@@ -96,6 +98,14 @@ pub fn parse_replica_options<'a>(
                         );
                     }
                     (copies.replicas, copies.has_arbiter, words) = (Some(3), true, rest);
+                } else if let ["thin-arbiter", arbiters, rest @ ..] = words {
+                    if *arbiters != "1" || count != 2 {
+                        return refused(
+                            "For thin-arbiter configuration, replica count must be 2 and thin-arbiter count must be 1. The 3rd \
+                             brick of the replica will be the thin-arbiter brick",
+                        );
+                    }
+                    (copies.has_thin_arbiter, words) = (true, rest);
                 }
             }
             ["transport", kind, rest @ ..] => {
@@ -118,7 +128,7 @@ pub fn parse_replica_options<'a>(
                 words = copies.disperse.get_or_insert_default().read(keyword, rest)?;
             }
             ["thin-arbiter", ..] => {
-                return Err(Failure::Refused("thin arbiters are not a part of Lockstep".into()));
+                return refused("thin-arbiter option must be preceded by replica option.");
             }
             [] | ["replica" | "transport"] => return refused(""),
             _ => return Ok((copies, words)),
@@ -159,10 +169,13 @@ mod tests {
             parse_replica_options(&["replica", "2", "transport", "tcp", "a:/b"]).expect("copies");
         assert_eq!(
             (read, rest),
-            (ReplicaOptions { replicas: Some(2), has_arbiter: false, disperse: None }, &["a:/b"][..])
+            (ReplicaOptions { replicas: Some(2), ..ReplicaOptions::default() }, &["a:/b"][..])
         );
         let (read, _) = parse_replica_options(&["replica", "2", "arbiter", "1", "a:/b"]).expect("copies");
-        assert_eq!(read, ReplicaOptions { replicas: Some(3), has_arbiter: true, disperse: None });
+        assert_eq!(
+            read,
+            ReplicaOptions { replicas: Some(3), has_arbiter: true, ..ReplicaOptions::default() }
+        );
         assert!(parse_replica_options(&["replica", "1", "a:/b"]).is_err());
         assert!(parse_replica_options(&["arbiter", "1", "a:/b"]).is_err());
     }

@@ -8,6 +8,7 @@ const HELP: &[(&str, &str)] = &[
     ("client.bind-insecure", "With `off`, clients connect from a port below 1024"),
     ("client.ssl", "Clients connect to bricks over TLS"),
     ("client.strict-locks", "Fail I/O on an open file whose locks were lost in a disconnect"),
+    ("client.ta-brick-port", "The TCP port of the thin arbiter; 24007 if unset"),
     ("cluster.background-self-heal-count", "Heals that a mount runs at once"),
     ("cluster.choose-local", "Prefer to read from a brick on the client's machine"),
     ("cluster.data-self-heal", "Let mounts heal file contents"),

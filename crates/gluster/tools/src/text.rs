@@ -45,6 +45,9 @@ pub fn info(volume: &Volume, is_era_2013: bool) -> String {
         let arbiter = if volume.is_arbiter(index) { " (arbiter)" } else { "" };
         let _ = writeln!(text, "Brick{}: {brick}{arbiter}", index + 1);
     }
+    if let Some(thin_arbiter) = &volume.thin_arbiter {
+        let _ = writeln!(text, "Thin-arbiter-path: {thin_arbiter}");
+    }
     let standard = if is_era_2013 { default_options(volume.is_replicated()) } else { Vec::new() };
     let mut options = volume.options.iter().filter(|option| !standard.contains(option)).peekable();
     if options.peek().is_some() {

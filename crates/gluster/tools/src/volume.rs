@@ -198,14 +198,24 @@ fn split_force<'a>(words: &'a [&'a str]) -> (&'a [&'a str], bool) {
 
 fn create(gluster: &Cli, name: &str, words: &[&str]) -> Result<String, Failure> {
     names::check(name)?;
-    let (ReplicaOptions { replicas, has_arbiter, disperse }, words) = bricks::parse_replica_options(words)?;
-    bricks::confirm_replica_2(gluster, replicas, words)?;
+    let (ReplicaOptions { replicas, has_arbiter, has_thin_arbiter, disperse }, words) =
+        bricks::parse_replica_options(words)?;
+    bricks::confirm_replica_2(gluster, replicas.filter(|_| !has_thin_arbiter), words)?;
     let (words, force) = split_force(words);
     let done = if gluster.is_era_2013 {
         format!("Creation of volume {name} has been successful. Please start the volume to access data.\n")
     } else {
         format!("volume create: {name}: success: please start the volume to access data\n")
     };
+    if let (true, [words @ .., thin_arbiter]) = (has_thin_arbiter, words) {
+        let request = Request::CreateWithThinArbiter {
+            volume: name.to_owned(),
+            bricks: bricks::parse_bricks(words)?,
+            thin_arbiter: bricks::require_brick(thin_arbiter)?,
+            force: force || gluster.forces_bricks(),
+        };
+        return execute_on_volume(gluster, &request, "create", "volCreate", name, &done);
+    }
     let bricks: Vec<BrickSpec> = bricks::parse_bricks(words)?;
     let geometry: Geometry = match disperse {
         Some(counts) => counts.geometry(bricks.len() as u32, |question| gluster.confirm(question))?,
@@ -254,9 +264,10 @@ fn delete(gluster: &Cli, name: &str) -> Result<String, Failure> {
 }
 
 fn add_brick(gluster: &Cli, name: &str, words: &[&str]) -> Result<String, Failure> {
-    let (ReplicaOptions { replicas, has_arbiter, disperse }, rest) = bricks::parse_replica_options(words)?;
-    // The counts of a dispersed volume cannot change, so their keywords are read as bricks.
-    let words: &[&str] = if disperse.is_some() { words } else { rest };
+    let (ReplicaOptions { replicas, has_arbiter, has_thin_arbiter, disperse }, rest) =
+        bricks::parse_replica_options(words)?;
+    // Neither the counts of a dispersed volume nor a thin arbiter can change, so their keywords are read as bricks.
+    let words: &[&str] = if disperse.is_some() || has_thin_arbiter { words } else { rest };
     bricks::confirm_replica_2(gluster, replicas, words)?;
     let (words, force) = split_force(words);
     let request = Request::AddBricks {

@@ -40,6 +40,7 @@ fn volume() -> Volume {
         task: None,
         preserved: Vec::new(),
         quota: None,
+        thin_arbiter: None,
         state: VolumeState::Started,
         version: 3,
     }

@@ -99,11 +99,13 @@ impl Replicate {
             return Err(Errno::IO);
         }
         if !missed.is_empty() {
+            self.blame_on_thin_arbiter(missed, TransactionType::Data).await?;
             let recorded = self.update_data_changelogs(transaction, kept, 0, missed).await.succeeded();
             self.invalidate_readable(missed);
             if !self.has_quorum(recorded) {
                 return Err(Errno::NOTCONN);
             }
+            self.blame_on_thin_arbiter(missed, TransactionType::Data).await?;
         }
         progress.in_sync = kept;
         Ok(())

@@ -100,6 +100,7 @@ impl Replicate {
         let request =
             |at: usize| Request::FStat(FStat { gfid, fd: fds[at], xdata: self.lookup_xdata.clone() });
         let answers: Replies = self.call_quorum(&Caller::default(), request).await?;
+        self.check_with_thin_arbiter(answers.replied()).await?;
         let mut replies: LookupReplies<'_> = Vec::new();
         for (at, answer) in answers.successes() {
             let (Reply { result, errno, xdata, body }, _) = answer.decode::<Reply<'_, Attributes>>()?;
@@ -159,6 +160,9 @@ impl Replicate {
         let answers = self.call_lookup(self.up(), caller, place).await;
         for brick in self.all().difference(answers.replied()).iter() {
             self.missed_lookups.record(brick, self.clock());
+        }
+        if let Err(errno) = self.check_with_thin_arbiter(answers.replied()).await {
+            return (Err(errno), None);
         }
         let replies = match self.decode_lookups(&answers) {
             Ok(replies) => replies,

@@ -81,7 +81,9 @@ impl Replicate {
         let known = inode.readable(self.index);
         // Another client's blaming of a brick first recalls our leases.
         let is_current = |known: &Readable| {
-            self.is_of_current_epoch(known) && self.is_leased_since(&inode.gfid, known.epoch.time)
+            self.is_of_current_epoch(known)
+                && !self.needs_thin_arbiter()
+                && self.is_leased_since(&inode.gfid, known.epoch.time)
         };
         // A split-brain is never cached, because it may be resolved at any time.
         if let Some(known) = known.filter(|known| is_current(known) && !known.is_split_brain()) {

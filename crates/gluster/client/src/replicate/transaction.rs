@@ -224,6 +224,7 @@ impl Replicate {
         held: &HeldLocks<'_>,
         transaction: &Transaction<'_>,
     ) -> Result<ChangelogVerdict, Errno> {
+        self.check_with_thin_arbiter(held.members).await?;
         let verdict = self.update_changelogs(held, held.members, transaction, 1, BrickSet::NONE).await;
         if !self.has_quorum(verdict.replied) || verdict.sources.is_empty() {
             self.update_changelogs(held, verdict.replied, transaction, -1, BrickSet::NONE).await;
@@ -301,6 +302,7 @@ impl Replicate {
         let mut recorded = BrickSet::NONE;
         if self.has_quorum(done.intersection(verdict.replied))
             && !done.intersection(verdict.sources).is_empty()
+            && self.blame_on_thin_arbiter(missed, transaction.kind).await.is_ok()
         {
             for (gfid, name) in &transaction.targets {
                 let (gfid, name) = (Uuid::from_bytes(*gfid), String::from_utf8_lossy(name));
@@ -327,7 +329,11 @@ impl Replicate {
             self.invalidate_readable(missed);
         }
         guard.into_iter().for_each(|guard| self.unlock(guard));
-        if self.has_quorum(recorded) { Ok(()) } else { Err(Errno::NOTCONN) }
+        if self.has_quorum(recorded) {
+            self.blame_on_thin_arbiter(missed, transaction.kind).await
+        } else {
+            Err(Errno::NOTCONN)
+        }
     }
 
     /// Updates the changelogs on the bricks `on`: adds `dirty` to the dirty mark, and 1 to the pending count

@@ -50,7 +50,6 @@ pub const FOR_RETENTION: Support = NoEffect("it applies only with features.worm-
 pub const FOR_REVOCATION: Support = NoEffect("it applies only with lock revocation");
 pub const FOR_SIMPLE_QUOTA: Support = NoEffect("it applies only with simple quota");
 pub const FOR_SNAPSHOTS: Support = NoEffect("it applies only to snapshots");
-pub const FOR_THIN_ARBITER: Support = NoEffect("it applies only with a thin arbiter");
 
 // Ignoring one of these corrupts data or weakens access control.
 pub const BITROT: Support =
@@ -65,7 +64,6 @@ pub const RETENTION: Support =
     Unsupported(Unsafe, "Lockstep makes only whole volumes write-once, with features.worm");
 pub const SIMPLE_QUOTA: Support =
     Unsupported(Unsafe, "Lockstep has only the quota of `gluster volume quota`, not simple quota");
-pub const THIN_ARBITER: Support = Unsupported(Unsafe, "Lockstep has no thin arbiter");
 
 // A feature is missing, but data is safe.
 pub const BARRIER: Support = Unsupported(Degraded, "bricks cannot hold back replies for a snapshot");

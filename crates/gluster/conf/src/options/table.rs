@@ -150,7 +150,7 @@ pub const TABLE: &[VolumeOption] = &[
     row("client.keepalive-interval", "protocol/client", "transport.socket.keepalive-interval", Volfile("2"), ANY_INT, Clients(31002), class::CONNECTIONS),
     row("client.keepalive-count", "protocol/client", "transport.socket.keepalive-count", Volfile("9"), ANY_INT, Clients(31002), class::CONNECTIONS),
     row("client.strict-locks", "protocol/client", "strict-locks", Volfile("off"), Boolean, Bricks(80000), Implemented),
-    row("client.ta-brick-port", "protocol/client", "ta-remote-port", Unlisted, Int(0, 65535), Bricks(70000), class::FOR_THIN_ARBITER),
+    row("client.ta-brick-port", "protocol/client", "ta-remote-port", Unlisted, Int(0, 65535), Bricks(70000), Implemented),
     row("network.tcp-window-size", "protocol/server", "tcp-window-size", Absent, Size(0, 1048576), Bricks(1), class::CONNECTIONS),
     row("network.inode-lru-limit", "protocol/server", "inode-lru-limit", Translator("16384"), Int(0, 1048576), Bricks(1), class::MEMORY),
     row("auth.allow", "protocol/server", "!server-auth", Volfile("*"), Addresses, Bricks(1), Implemented),

@@ -105,7 +105,7 @@ const GENERATED: &[(&str, &str, Support)] = &[
     ("cluster/replicate", "afr-pending-xattr", Implemented),
     ("cluster/replicate", "arbiter-count", Implemented),
     ("cluster/replicate", "iam-self-heal-daemon", FIXED_VALUE),
-    ("cluster/replicate", "thin-arbiter", class::THIN_ARBITER),
+    ("cluster/replicate", "thin-arbiter", Implemented),
     ("cluster/replicate", "volume-id", Implemented),
     ("debug/io-stats", "log-level", class::LOGGING),
     ("debug/io-stats", "threads", class::THREADS),

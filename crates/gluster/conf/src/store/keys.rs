@@ -57,10 +57,8 @@ const INFO: &[KeyRow] = &[
     ("stripe_count", Unsupported(Unsafe, "Lockstep has no striped volumes"), &["0", "1"]),
     ("disperse_count", Implemented, &[]),
     ("redundancy_count", Implemented, &[]),
-    ("thin_arbiter_count", class::THIN_ARBITER, &["0"]),
-    // An earlier release dropped `thin_arbiter_count` at `adopt`. Such a volume already runs as a plain
-    // replica.
-    ("ta-brick-*", Unsupported(Degraded, "Lockstep has no thin arbiter"), &[]),
+    ("thin_arbiter_count", Implemented, &[]),
+    ("ta-brick-*", Implemented, &[]),
     ("transport-type", class::TRANSPORT, &["0"]),
     ("op-version", FOR_GLUSTERFS, &[]),
     ("client-op-version", FOR_GLUSTERFS, &[]),

@@ -113,6 +113,14 @@ impl Pool {
                  the pool over again with 'gluster adopt'",
             );
         }
+        if let Change::AddBricks { volume, .. } | Change::RemoveBricks { volume, .. } = change
+            && self.volume(volume).is_ok_and(|volume| volume.thin_arbiter.is_some())
+        {
+            // The thin arbiter's files are named after the positions of the replica sets.
+            return Refusal::new(
+                "Lockstep cannot add bricks to a volume with a thin arbiter, or remove them",
+            );
+        }
         match change {
             Change::HandBack => {
                 self.is_handed_back = true;

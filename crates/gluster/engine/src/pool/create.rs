@@ -1,6 +1,8 @@
 //! Applies `volume create`, and validates new bricks.
 
-use gluster_api::{Brick, Geometry, Refusal, Volume, VolumeState, default_options};
+use gluster_api::{
+    Brick, BrickSpec, Geometry, Refusal, THIN_ARBITER_SETS_MAX, Volume, VolumeState, default_options,
+};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -22,6 +24,8 @@ pub struct NewVolume {
     pub password: String,
     /// Allow bricks of one set on the same server.
     pub force: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub thin_arbiter: Option<BrickSpec>,
 }
 
 /// A directory that is to become a brick.
@@ -85,11 +89,18 @@ impl Pool {
                 new.geometry.keyword()
             ));
         }
+        let has_thin_arbiter: bool = new.thin_arbiter.is_some();
+        if has_thin_arbiter
+            && (new.geometry != Geometry::replicated(2) || new.bricks.len() > 2 * THIN_ARBITER_SETS_MAX)
+        {
+            return Refusal::new("Lockstep has thin arbiters only for one or two replica sets of two bricks");
+        }
         self.check_bricks(&new.bricks)?;
         if !new.force {
             check_order(&new.bricks, new.geometry)?;
         }
-        let numbered = (0..).zip(&new.bricks);
+        // The thin arbiter takes every third number.
+        let numbered = (0..).filter(|number| !has_thin_arbiter || number % 3 != 2).zip(&new.bricks);
         self.volumes.push(Volume {
             name: new.name.clone(),
             id: new.id,
@@ -101,6 +112,7 @@ impl Pool {
             task: None,
             preserved: Vec::new(),
             quota: None,
+            thin_arbiter: new.thin_arbiter.clone(),
             state: VolumeState::Created,
             version: 1,
         });

@@ -1,6 +1,6 @@
 //! Generates the volfiles of clients, including the self-heal daemon, the quota daemon and the rebalance process.
 
-use gluster_api::{Geometry, Volume};
+use gluster_api::{BrickSpec, Geometry, Volume};
 use gluster_conf::options::{self, Release};
 
 use super::{Graph, Node, Trust, set, set_tls};
@@ -102,8 +102,10 @@ pub fn self_heal(volume: &Volume) -> String {
         "!heal-timeout" => Some("heal-timeout"),
         _ => None,
     });
-    let names: Vec<String> = graph.nodes[volume.bricks.len()..]
+    let names: Vec<String> = graph
+        .nodes
         .iter_mut()
+        .filter(|node| node.kind != "protocol/client")
         .map(|node| {
             set(node, "iam-self-heal-daemon", "yes");
             node.name.clone()
@@ -115,12 +117,17 @@ pub fn self_heal(volume: &Volume) -> String {
 }
 
 impl Graph<'_> {
-    /// Adds a `protocol/client` for each brick.
+    /// Adds a `protocol/client` for each brick, and one for the thin arbiter after each set.
     fn add_protocol_clients(&mut self, trust: Trust) {
         let volume = self.volume;
         let family = options::value(&volume.options, "transport.address-family");
-        for brick in &volume.bricks {
-            let node = self.add_as("protocol/client", &brick.id, &[("ping-timeout", "42")]);
+        let clients = volume.sets().enumerate().flat_map(|(number, set)| {
+            let thin_arbiter =
+                volume.thin_arbiter.clone().map(|brick| (volume.thin_arbiter_id(number), brick));
+            set.iter().map(|brick| (brick.id.clone(), BrickSpec::from(brick))).chain(thin_arbiter)
+        });
+        for (name, brick) in clients {
+            let node = self.add_as("protocol/client", name, &[("ping-timeout", "42")]);
             node.subvolumes.clear();
             set(node, "remote-host", &brick.host);
             set(node, "remote-subvolume", &brick.path);
@@ -145,19 +152,26 @@ impl Graph<'_> {
         if !volume.is_redundant() {
             return;
         }
-        let (bricks, kind) = (volume.bricks.len(), format!("cluster/{}", volume.geometry.translator()));
-        self.group(&kind, 0..bricks, volume.geometry.set_size(), |number| volume.set_name(number));
+        let (bricks, kind) = (self.nodes.len(), format!("cluster/{}", volume.geometry.translator()));
+        self.group(&kind, 0..bricks, bricks / volume.subvolume_count(), |number| volume.set_name(number));
         for node in &mut self.nodes[bricks..] {
             match volume.geometry {
                 Geometry::Dispersed { redundancy_count, .. } => {
                     set(node, "redundancy", redundancy_count.to_string())
                 }
                 Geometry::Replicated { has_arbiter, .. } => {
-                    let pending = node.subvolumes.join(",");
+                    let mut pending = node.subvolumes.join(",");
+                    if volume.thin_arbiter.is_some() {
+                        // The last name is that of the set's file on the thin arbiter, which other volumes share.
+                        pending += &format!(".{}", volume.id);
+                    }
                     set(node, "afr-pending-xattr", pending);
                     set(node, "volume-id", volume.id.to_string());
                     if has_arbiter {
                         set(node, "arbiter-count", "1");
+                    }
+                    if let Some(thin_arbiter) = &volume.thin_arbiter {
+                        set(node, "thin-arbiter", thin_arbiter.to_string());
                     }
                 }
             }

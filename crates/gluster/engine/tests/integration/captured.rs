@@ -43,6 +43,7 @@ fn new(name: &str, replicas: u32, bricks: Vec<NewBrick>) -> Change {
         user: "4ad60478-10ad-4482-9670-1c7d2637126f".into(),
         password: "f885b44e-75f7-44d9-82e2-4413dbb4d2a1".into(),
         force: false,
+        thin_arbiter: None,
     }))
 }
 

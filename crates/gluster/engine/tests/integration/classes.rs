@@ -156,7 +156,7 @@ fn a_hold_reaches_only_what_would_ignore_the_setting() {
     let held = |volume: Volume| [Component::Clients, Component::Bricks].map(|part| volume.is_held(part));
     assert_eq!(held(with("nfs.disable=off\nfeatures.leases=on")), [false; 2]);
     assert_eq!(held(with("features.shard=on\nserver.ssl=on\nclient.ssl=on")), [false; 2]);
-    assert_eq!(held(with("thin_arbiter_count=1")), [true, false]);
+    assert_eq!(held(with("cluster.dht-xattr-name=trusted.other")), [true, false]);
     assert_eq!(held(with("secondary1=id:ssh://far::copy")), [true; 2]);
     assert_eq!(held(volume("type=2", "type=1")), [true; 2]);
 }
@@ -180,10 +180,7 @@ fn fields_that_lockstep_does_not_derive_survive() {
         ("quota-version=0", "quota-version=3"),
         ("tier-enabled=0\n", ""),
         ("\nop-version=40000", "\nop-version=110000"),
-        (
-            "snap-max-hard-limit=256",
-            "snap-max-hard-limit=10\nthin_arbiter_count=1\nta-brick-0=ta:-x\nsnap_plugin=lvm",
-        ),
+        ("snap-max-hard-limit=256", "snap-max-hard-limit=10\nsnap_plugin=lvm"),
         ("brick-0=", "future.option=a=b\nbrick-0="),
     ] {
         assert_eq!(store::volume(&volume(old, new), V10).to_string(), INFO.replacen(old, new, 1));

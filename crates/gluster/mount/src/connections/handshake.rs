@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use gluster_client::Graph;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::handshake::{SUBDIRECTORY_KEY, SetVolume, SetVolumeReply};
 use gluster_format::lease::FEATURE_KEY;
@@ -56,10 +57,12 @@ impl BrickConnections {
         for (key, value) in &link.translator.options {
             dict.set(key.clone().into_bytes(), Value::text(value));
         }
-        if let Some(path) = self.subdirectory.get() {
+        // A thin arbiter's files are in its root, and every call about them has to reach it.
+        let has_files: bool = !Graph::is_thin_arbiter(&link.translator);
+        if let Some(path) = self.subdirectory.get().filter(|_| has_files) {
             dict.set(SUBDIRECTORY_KEY.as_bytes(), Value::text(path));
         }
-        if self.leasing.get().is_some() {
+        if has_files && self.leasing.get().is_some() {
             dict.set(FEATURE_KEY.as_bytes(), Value::Int(1));
         }
         let mut arguments = Vec::new();

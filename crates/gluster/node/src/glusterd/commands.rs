@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use gluster_api::{BrickSpec, Refusal, Request, Response, Volume};
+use gluster_api::{BrickSpec, Geometry, Refusal, Request, Response, Volume};
 use gluster_engine::pool::{Change, NewBrick, Pool};
 use uuid::Uuid;
 
@@ -93,7 +93,10 @@ impl Glusterd {
                 return Ok(Response::Done { remark: Some(path.display().to_string()) });
             }
             Request::Create { volume, geometry, bricks, force } => {
-                self.create(&pool, volume, geometry, &bricks, force)?;
+                self.create(&pool, volume, geometry, &bricks, None, force)?;
+            }
+            Request::CreateWithThinArbiter { volume, bricks, thin_arbiter, force } => {
+                self.create(&pool, volume, Geometry::replicated(2), &bricks, Some(thin_arbiter), force)?;
             }
             Request::Start { volume, force } => self.start(&pool, volume, force)?,
             Request::Stop { volume, force } => self.stop(&pool, volume, force)?,

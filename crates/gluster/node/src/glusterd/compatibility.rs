@@ -42,6 +42,9 @@ impl Glusterd {
             Change::Create(new) if new.geometry.data_bricks().is_some() => {
                 self.require_current_release(pool, "the first dispersed volume can be created")
             }
+            Change::Create(new) if new.thin_arbiter.is_some() => {
+                self.require_current_release(pool, "the first volume with a thin arbiter can be created")
+            }
             Change::Quota { .. } => self.require_current_release(pool, "quota can be switched"),
             _ => Ok(()),
         }
@@ -51,7 +54,7 @@ impl Glusterd {
     pub(super) fn admit(&self, peer: Peer) -> Result<(), Refusal> {
         if self.pool().excludes_first_release() && self.find_outdated([peer.id].into_iter()).is_some() {
             return Refusal::new(format!(
-                "{} runs a release of Lockstep without dispersed volumes, quota and op-version 110000, or has stopped \
+                "{} runs a release of Lockstep without dispersed volumes, quota, thin arbiters and op-version 110000, or has stopped \
                  answering: upgrade it first",
                 peer.name()
             ));

@@ -157,6 +157,7 @@ mod tests {
             task: None,
             preserved: Vec::new(),
             quota: None,
+            thin_arbiter: None,
             state: gluster_api::VolumeState::Started,
             version: 1,
         }

@@ -41,6 +41,7 @@ pub fn required(request: &Request) -> Role {
         | HandBack
         | SwitchBrick { .. }
         | Create { .. }
+        | CreateWithThinArbiter { .. }
         | Delete { .. }
         | Set { .. }
         | Reset { .. }

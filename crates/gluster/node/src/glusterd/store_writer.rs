@@ -83,6 +83,9 @@ impl Glusterd {
                 Processes::reload(running);
             }
         }
+        if let Some(brick) = store::thin_arbiter_brick(volume) {
+            self.write_brick(volume, &brick, 0)?;
+        }
         store_files::replace(&directory.join("info"), &store::volume(volume, release))
     }
 

@@ -21,6 +21,7 @@ impl Glusterd {
         name: String,
         geometry: Geometry,
         bricks: &[BrickSpec],
+        thin_arbiter: Option<BrickSpec>,
         force: bool,
     ) -> Result<(), Refusal> {
         if pool.volume(&name).is_ok() {
@@ -36,6 +37,7 @@ impl Glusterd {
             user: Uuid::new_v4().to_string(),
             password: Uuid::new_v4().to_string(),
             force,
+            thin_arbiter,
         };
         self.propose_with_brick_paths(pool, Change::Create(Box::new(new)), &bricks, id, force)?;
         if !self.settings.prefers_ipv6 {

@@ -20,7 +20,7 @@ fn each_unsupported_setting_is_noted_once() {
     let info = "type=0\r\nnetwork.compression=on\r\nfeatures.trash=off\r\nperformance.parallel-readdir=on\r\nnfs.disable=off";
     for (path, text) in [
         ("var/lib/glusterd/vols/a/info", info),
-        ("var/lib/glusterd/vols/b/info", "type=2\nthin_arbiter_count=1\n"),
+        ("var/lib/glusterd/vols/b/info", "type=2\nthin_arbiter_count=1\nstripe_count=2\n"),
         ("var/lib/glusterd/options", "cluster.enable-shared-storage=on\n"),
         ("var/lib/glusterd/secure-access", ""),
         ("var/lib/glusterd/hooks/1/start/post/S30samba-start.sh", ""),
@@ -38,7 +38,7 @@ fn each_unsupported_setting_is_noted_once() {
         "mountbroker-root=/m",
         "volume a: network.compression=on",
         "volume a: nfs.disable=off",
-        "volume b: thin_arbiter_count=1",
+        "volume b: stripe_count=2",
     ];
     assert_eq!(unsupported(&root), expected);
 }

@@ -124,6 +124,7 @@ impl Replicate {
         if !self.can_heal() {
             return Err(Errno::NOTCONN);
         }
+        let blame = Box::pin(self.thin_arbiter_counts(member)).await;
         if is_full {
             self.full_crawl(member).await?;
         } else {
@@ -137,6 +138,10 @@ impl Replicate {
                     let _ = self.name_parked_inodes(sink).await;
                 }
             }
+        }
+        if let Some(before) = blame {
+            // If this fails, the next crawl tries again.
+            let _ = Box::pin(self.clear_thin_arbiter(member, before)).await;
         }
         Ok(self.crawl_progress())
     }

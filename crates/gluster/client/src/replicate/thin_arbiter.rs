@@ -1,0 +1,198 @@
+//! The thin arbiter of a set of two replicas. It has one file for the set, whose changelog blames the brick that has
+//! missed any change, and refuses to blame both.
+//!
+//! *Invariant:* a change that only one brick has is acknowledged only after the thin arbiter blames the other one.
+//! A brick serves alone only while the thin arbiter does not blame it.
+//!
+//! This client caches no verdict, so it needs no lock by which a healer could recall one.
+
+use gluster_format::dict::{Dict, Value};
+use gluster_format::fop::{
+    Create, Created, InodeLk, LockCommand, LockKind, LockRange, Release, Reply, Request, Values, XattrOp,
+};
+use gluster_format::rpc::Caller;
+use gluster_format::{Gfid, ROOT};
+
+use super::{Replicate, TransactionType};
+use crate::Errno;
+use crate::brick_set::BrickSet;
+use crate::healer_client::{HealerClient, PENDING_INDEX};
+use crate::transport::RawReply;
+
+/// The lock domain in which upstream's clients hold a lock while they cache the verdict (`AFR_TA_DOM_NOTIFY`).
+const NOTIFY_DOMAIN: &str = "afr.ta.dom-notify";
+
+/// The lock domain that protects the changelog (`AFR_TA_DOM_MODIFY`).
+const MODIFY_DOMAIN: &str = "afr.ta.dom-modify";
+
+const O_RDWR: u32 = 2;
+
+/// The thin arbiter's pending counts against each of the two bricks, indexed by [`TransactionType`].
+pub(super) type Counts = [[i32; 3]; 2];
+
+const NO_COUNTS: Counts = [[0; 3]; 2];
+
+pub(super) struct ThinArbiter {
+    /// The transport number.
+    pub number: usize,
+    /// The name of the replica set's file in the thin arbiter's root.
+    pub file: String,
+}
+
+/// A replica set's file on the thin arbiter, with the lock owner of one operation on it.
+struct ArbiterFile<'a> {
+    set: &'a Replicate,
+    number: usize,
+    gfid: Gfid,
+    owner: Caller<'static>,
+}
+
+impl ArbiterFile<'_> {
+    async fn call(&self, request: Request<'_>) -> Result<RawReply, Errno> {
+        let reply = self.set.transport.call(self.number, &self.owner, &request, &[]).await;
+        reply.map_err(|_| Errno::NOTCONN).and_then(|reply| reply.status().map(|()| reply))
+    }
+
+    /// Adds to the counts, and returns the sums.
+    async fn add(&self, counts: Counts) -> Result<Counts, Errno> {
+        let keys = || self.set.bricks.iter().map(|brick| brick.pending_key.as_bytes());
+        let encoded = counts.map(|counts| Value::Binary(counts.map(i32::to_be_bytes).concat().into()));
+        let values: Dict<'_> = keys().zip(encoded).collect();
+        let answer: RawReply =
+            self.call(Request::XattrOp(XattrOp { gfid: self.gfid, values, ..XattrOp::default() })).await?;
+        let values: Dict<'_> = answer.decode::<Reply<'_, Values<'_>>>()?.0.body.values;
+        let mut sums: Counts = NO_COUNTS;
+        for (sum, key) in sums.iter_mut().zip(keys()) {
+            let Some((&[data, metadata, entry], [])) =
+                values.get(key).and_then(Value::as_bytes).map(<[u8]>::as_chunks)
+            else {
+                return Err(Errno::IO);
+            };
+            *sum = [data, metadata, entry].map(i32::from_be_bytes);
+        }
+        Ok(sums)
+    }
+
+    async fn with_lock<T>(
+        &self,
+        domain: &str,
+        work: impl Future<Output = Result<T, Errno>>,
+    ) -> Result<T, Errno> {
+        let request = |command: LockCommand, kind: LockKind| {
+            let (gfid, command, kind) = (self.gfid, command as u32, kind as u32);
+            let range = LockRange { kind, ..LockRange::default() };
+            Request::InodeLk(InodeLk {
+                gfid,
+                command,
+                kind,
+                range,
+                domain: domain.as_bytes().into(),
+                ..InodeLk::default()
+            })
+        };
+        let connection: Option<u32> = self.set.transport.connection(self.number);
+        self.call(request(LockCommand::SetWait, LockKind::Write)).await?;
+        let outcome: Result<T, Errno> = work.await;
+        self.call(request(LockCommand::Set, LockKind::Unlock)).await?;
+        // A reconnect has dropped the lock.
+        if self.set.transport.connection(self.number) == connection { outcome } else { Err(Errno::NOTCONN) }
+    }
+
+    /// Runs `work` while no client can change the counts or has a cached verdict.
+    async fn exclusively<T>(&self, work: impl Future<Output = Result<T, Errno>>) -> Result<T, Errno> {
+        self.with_lock(NOTIFY_DOMAIN, self.with_lock(MODIFY_DOMAIN, work)).await
+    }
+}
+
+impl Replicate {
+    /// Finds the set's file, and creates it if it is missing.
+    async fn arbiter_file(&self, arbiter: &ThinArbiter) -> Result<ArbiterFile<'_>, Errno> {
+        let (client, name) = (HealerClient::new(&self.transport, arbiter.number), arbiter.file.as_bytes());
+        let mut found = client.lookup(ROOT, name).await;
+        if matches!(found, Err(Errno::NOENT)) {
+            let xdata = Dict::from_iter([(&b"gfid-req"[..], Value::Gfid(self.transport.new_gfid()))]);
+            let create =
+                Create { parent: ROOT, flags: O_RDWR, mode: 0o664, umask: 0, name: name.into(), xdata };
+            // If another client has been faster, the lookup finds its file.
+            if let Ok(answer) = client.call(Request::Create(create)).await {
+                let Created { attributes, fd, .. } = answer.decode::<Reply<'_, Created>>()?.0.body;
+                let release = Release { gfid: attributes.gfid, fd: fd as i64, ..Release::default() };
+                drop(self.transport.call(
+                    arbiter.number,
+                    &Caller::default(),
+                    &Request::Release(release),
+                    &[],
+                ));
+            }
+            found = client.lookup(ROOT, name).await;
+        }
+        // ENOENT or ESTALE would be taken for an answer about the application's file.
+        let gfid: Gfid = found.map_err(|_| Errno::NOTCONN)?.gfid;
+        Ok(ArbiterFile { set: self, number: arbiter.number, gfid, owner: self.healer_caller() })
+    }
+
+    /// Whether only the thin arbiter can tell if the connected brick is up to date.
+    pub(super) fn needs_thin_arbiter(&self) -> bool {
+        self.thin_arbiter.is_some() && self.up() != self.all()
+    }
+
+    /// Fails if `replied` is one brick, and the thin arbiter blames it (EIO) or cannot be asked (ENOTCONN).
+    pub(super) async fn check_with_thin_arbiter(&self, replied: BrickSet) -> Result<(), Errno> {
+        let Some(arbiter) = self.thin_arbiter.as_ref().filter(|_| replied.len() == 1) else { return Ok(()) };
+        let read = async { self.arbiter_file(arbiter).await?.add(NO_COUNTS).await };
+        let counts: Counts = Box::pin(read).await.map_err(|_| Errno::NOTCONN)?;
+        if replied.iter().any(|brick| counts[brick] != [0; 3]) { Err(Errno::IO) } else { Ok(()) }
+    }
+
+    /// Makes the thin arbiter blame the brick `missed`. Fails with EIO if it blames the other one.
+    ///
+    /// A transaction calls this before the remaining brick records the blame, so that a stale brick never blames
+    /// the good one. It calls this again afterwards, because a healer that has found the brick's index empty in
+    /// between may have cleared the counts.
+    pub(super) async fn blame_on_thin_arbiter(
+        &self,
+        missed: BrickSet,
+        kind: TransactionType,
+    ) -> Result<(), Errno> {
+        let Some(arbiter) = self.thin_arbiter.as_ref().filter(|_| missed.len() == 1) else { return Ok(()) };
+        let mut counts: Counts = NO_COUNTS;
+        missed.iter().for_each(|brick| counts[brick][kind as usize] = 1);
+        let blame = async {
+            let file: ArbiterFile<'_> = self.arbiter_file(arbiter).await?;
+            file.with_lock(MODIFY_DOMAIN, file.add(counts)).await
+        };
+        Box::pin(blame)
+            .await
+            .map(drop)
+            .map_err(|errno| if errno == Errno::INVAL { Errno::IO } else { Errno::NOTCONN })
+    }
+
+    /// Reads the counts before a crawl of the brick `source`. Returns `None` unless they blame the other brick.
+    pub(super) async fn thin_arbiter_counts(&self, source: usize) -> Option<Counts> {
+        let file: ArbiterFile<'_> = self.arbiter_file(self.thin_arbiter.as_ref()?).await.ok()?;
+        let blames_sink = |counts: &Counts| counts[source] == [0; 3] && *counts != NO_COUNTS;
+        file.add(NO_COUNTS).await.ok().filter(blames_sink)?;
+        file.exclusively(file.add(NO_COUNTS)).await.ok().filter(blames_sink)
+    }
+
+    /// Clears the counts if the brick `source` has nothing left to heal, and they still equal those from `before`
+    /// its crawl.
+    pub(super) async fn clear_thin_arbiter(&self, source: usize, before: Counts) -> Result<(), Errno> {
+        let Some(arbiter) = &self.thin_arbiter else { return Ok(()) };
+        let brick = HealerClient::new(&self.transport, self.bricks[source].number);
+        let mut index = brick.open_directory(brick.index_gfid(PENDING_INDEX).await?).await?;
+        while let Some(names) = index.next_names().await? {
+            if names.iter().any(|name| uuid::Uuid::try_parse_ascii(name).is_ok()) {
+                return Ok(());
+            }
+        }
+        let file: ArbiterFile<'_> = self.arbiter_file(arbiter).await?;
+        let clear = async {
+            if file.add(NO_COUNTS).await? == before {
+                file.add(before.map(|counts| counts.map(i32::wrapping_neg))).await?;
+            }
+            Ok(())
+        };
+        file.exclusively(clear).await
+    }
+}
