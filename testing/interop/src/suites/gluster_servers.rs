@@ -9,7 +9,10 @@ mod management;
 mod options;
 mod pool;
 pub(super) mod posix;
+mod quota;
 mod takeover;
+mod thin_arbiter;
+mod trash;
 pub mod version;
 pub(super) mod volume;
 
@@ -148,6 +151,7 @@ const BRICKS: &[Scenario<GlusterContext>] = &[
         takeover::there_and_back("disperse 4 redundancy 1")
     }),
     scenario("multiplexed-bricks-taken-over", false, |_| takeover::multiplexed()),
+    scenario("trash-taken-over-and-handed-back", false, |_| trash::there_and_back()),
     scenario("needed-fragments-stay", false, |_| management::needed_fragments_stay()),
     scenario("server-quorum", false, |_| management::server_quorum(Implementation::Lockstep)),
     scenario("server-quorum-of-the-original", false, |_| {
@@ -174,7 +178,8 @@ const BRICKS: &[Scenario<GlusterContext>] = &[
 
 /// Runs the selected scenarios and returns whether none failed.
 pub fn run(selection: &Selection) -> anyhow::Result<bool> {
-    let scenarios = BRICKS.iter().chain(TRIALS).chain(CASES).chain(COMMANDS).chain(OF_SERVERS).collect();
+    let scenarios = BRICKS.iter().chain(TRIALS).chain(CASES).chain(COMMANDS).chain(OF_SERVERS);
+    let scenarios = scenarios.chain(quota::SCENARIOS).chain(thin_arbiter::SCENARIOS).collect();
     run_all(scenarios, selection, Volumes::of_servers)
 }
 

@@ -1,12 +1,12 @@
 //! Tests that every GlusterFS key has a support class, and that the classes decide what is refused, held and
 //! preserved.
 
-use gluster_api::Volume;
+use gluster_api::{Volume, VolumeState};
 use gluster_conf::findings::{self, Component, Finding};
 use gluster_conf::options;
 use gluster_conf::options::Release::V10;
 use gluster_conf::store::{COMPANIONS, FileKind};
-use gluster_engine::pool::{Change, Peer, Pool};
+use gluster_engine::pool::{Change, Peer, Pool, QuotaChange};
 use gluster_engine::store;
 use gluster_engine::volgen::{self, BrickContext, Trust};
 use gluster_format::store::StoreFile;
@@ -123,7 +123,7 @@ fn what_holds_a_brick_also_shows_in_its_volfile() {
 fn setting_something_unsupported_is_refused_by_name() {
     for (key, value) in [
         ("network.compression", "enable"),
-        ("features.quota", "on"),
+        ("feature.simple-quota-pass-through", "off"),
         ("features.worm-file-level", "1"),
         ("locks.mandatory-locking", "forced"),
         ("nfs.disable", "off"),
@@ -189,6 +189,35 @@ fn fields_that_lockstep_does_not_derive_survive() {
         brick_volfile(&volume("quota-version=0", "quota-version=3"), false)
             .contains("option quota-version 3\n")
     );
+}
+
+#[test]
+fn quota_that_the_first_release_took_over_is_held_until_it_is_enabled_again() {
+    let adopted = Volume { state: VolumeState::Started, ..with("features.quota=on") };
+    assert!(adopted.findings().is_empty());
+    let mut pool = Pool { volumes: vec![Volume { quota: None, ..adopted }], ..Pool::default() };
+    assert!(pool.volumes[0].is_held(Component::Bricks) && !pool.excludes_first_release());
+    let reset = Change::Reset { volume: "webData".into(), key: None };
+    pool.apply(&reset).expect("as the earlier release applied it");
+    assert!(!pool.volumes[0].has_quota());
+
+    let quota = |change| Change::Quota { volume: "webData".into(), change };
+    for change in [quota(QuotaChange::Enable), quota(QuotaChange::Disable), quota(QuotaChange::Enable), reset]
+    {
+        pool.apply(&change).expect("accepted");
+    }
+    assert!(
+        pool.volumes[0].has_quota() && pool.volumes[0].findings().is_empty() && pool.excludes_first_release()
+    );
+    assert_eq!(store::volume(&pool.volumes[0], V10).get("quota-version"), Some("2"));
+}
+
+#[test]
+fn a_thin_arbiter_that_the_first_release_dropped_stays_in_the_store_and_is_reported() {
+    let volume = with("ta-brick-0=ta:-x");
+    assert_eq!((volume.findings().len(), volume.is_held(Component::Clients)), (1, false));
+    let info = store::volume(&volume, V10);
+    assert_eq!((info.get("ta-brick-0"), info.get("thin_arbiter_count")), (Some("ta:-x"), None));
 }
 
 #[test]
