@@ -3,10 +3,13 @@
 marked in /mnt/stage/ours. It does what that glusterd expects of a brick: lock the pid file and sign in."""
 
 import fcntl
+import glob
 import os
+import signal
 import socket
 import struct
 import sys
+import time
 
 
 def option(name: str) -> str:
@@ -22,6 +25,12 @@ def sign_in(brick: bytes, port: int) -> None:
     os.set_inheritable(connection.detach(), True)
 
 
+# A quota crawl must find the bricks with their new volfiles, which Lockstep's read on SIGHUP.
+if any(word.startswith("client_per_brick/") for word in sys.argv):
+    for marked in os.listdir("/mnt/stage/ours"):
+        with open(glob.glob(f"/run/gluster/vols/v/*-{marked}.pid")[0]) as file:
+            os.kill(int(file.read()), signal.SIGHUP)
+    time.sleep(0.5)
 if "--brick-name" not in sys.argv or not os.path.exists("/mnt/stage/ours/" + os.path.basename(option("--brick-name"))):
     os.execv("/mnt/stage/glusterfsd", sys.argv)
 if os.fork():

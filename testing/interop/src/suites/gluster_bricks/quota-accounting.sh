@@ -61,10 +61,10 @@ await is_counted before
 
 quota remove /before
 quota disable
-is_clean() { [ -z "$(figures b1; figures b3)" ]; }
-# GlusterFS's glusterd may start the crawl before our bricks have read the new volfile.
-find /mnt/v -exec setfattr -h -n glusterfs.quota-xattr-cleanup -v 1 {} +
+# GlusterFS's crawl follows symbolic links, so their attributes stay on its own bricks too.
+is_clean() { [ -z "$(for brick in b0 b1 b2 b3; do figures $brick; done | sed '/symlink /d')" ]; }
 await is_clean
+await are_equal
 enable_quota
 compare "enabled again"
 figures b1 | grep -c 'quota.size.2=' >/dev/null
