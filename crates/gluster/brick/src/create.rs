@@ -10,19 +10,20 @@ use rustix::fs::{AtFlags, FileType, Mode, OFlags, XattrFlags};
 use rustix::io::{Errno, Result};
 
 use crate::attributes::{self, TimeScope};
+use crate::create_echo::echo;
 use crate::credentials::CredentialsGuard;
 use crate::disk::Fd;
 use crate::entry_ops::gfid_request;
 use crate::fd_table::{OpenFile, Opener};
 use crate::handle::Directory;
 use crate::object::Object;
-use crate::outcome::{Failure, Outcome};
+use crate::outcome::{Failure, Outcome, Success};
 use crate::upcall::UP_TIMES;
 use crate::{Brick, Call};
 
 /// This xdata key names an xattr of the parent directory. If the xattr differs from the value that the client
 /// sends, the client's DHT layout is stale.
-const PREOP_KEY: &str = "glusterfs.preop.parent.key";
+pub const PREOP_KEY: &str = "glusterfs.preop.parent.key";
 
 /// The open(2) flags that apply to the open file. All others affect only its creation.
 const OPEN_FILE_FLAGS: OFlags = OFlags::APPEND
@@ -70,9 +71,10 @@ impl Brick {
         let attributes = self.touch(call, &Object::Open(Arc::clone(&fd)), gfid, TimeScope::Inode)?;
         let parent_post = self.touch(call, &directory.object(), directory.gfid, TimeScope::Parent)?;
         self.invalidate_others(call.client.id, directory.gfid, UP_TIMES, &parent_post, &[]);
+        let xdata: Dict<'static> = echo(&request.xdata, &Object::Open(Arc::clone(&fd)));
         let opener = Opener { pid: call.caller.pid, flags: request.flags };
         let fd = call.client.fd_table.add(OpenFile::new(gfid, fd, false, opener), &self.open_inodes)?;
-        Ok(Created { attributes, fd, parent_pre, parent_post }.into())
+        Ok(Success::with_xdata(Created { attributes, fd, parent_pre, parent_post }, xdata))
     }
 
     fn open_existing(

@@ -14,6 +14,7 @@ mod attributes;
 mod callback;
 mod client;
 mod create;
+mod create_echo;
 mod credentials;
 mod data_ops;
 pub mod disk;

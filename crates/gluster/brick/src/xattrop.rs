@@ -21,6 +21,9 @@ const GET_AND_SET: u32 = 4;
 /// xattrop on the destination.
 const WITH_MODE: &str = "dht-get-mode-in-xattr";
 
+/// `GF_GET_SIZE`: requests a file's length. The client of a disperse set finds a short fragment by comparing the replies.
+const WITH_SIZE: &str = "get-size";
+
 impl Brick {
     pub(crate) fn xattrop(&self, call: &Call<'_>, request: &XattrOp<'_>) -> Outcome<Values<'static>> {
         let object = self.inode(&request.gfid)?;
@@ -80,6 +83,12 @@ impl Brick {
             }
         }
         let mut xdata = if request_xdata.is_absent { Dict::ABSENT } else { Dict::default() };
+        if request_xdata.contains(WITH_SIZE) {
+            let stat = object.stat()?;
+            if FileType::from_raw_mode(stat.st_mode).is_file() {
+                xdata.push(WITH_SIZE.as_bytes(), Value::Uint(stat.st_size as u64));
+            }
+        }
         if request_xdata.contains(WITH_MODE) {
             xdata.push(WITH_MODE.as_bytes(), Value::Int(object.stat()?.st_mode.into()));
         }

@@ -79,7 +79,7 @@ impl Brick {
         let post = self.touch(call, object, gfid, TimeScope::Inode)?;
         // Setting an ACL can change the mode.
         self.invalidate_others(call.client.id, gfid, UP_ATTR_FLAGS, &post, &[]);
-        Ok(Success::with_xdata((), iatt_xdata(request_xdata, pre, post)))
+        Ok(Success::with_xdata((), iatt_xdata(pre, post)))
     }
 
     fn set_xattr_on(
@@ -172,7 +172,7 @@ impl Brick {
         let post = self.touch(call, object, gfid, TimeScope::Inode)?;
         // Removing an ACL can change the mode.
         self.invalidate_others(call.client.id, gfid, UP_ATTR_FLAGS, &post, &[]);
-        Ok(Success::with_xdata((), iatt_xdata(request_xdata, pre, post)))
+        Ok(Success::with_xdata((), iatt_xdata(pre, post)))
     }
 
     pub(crate) fn getxattr(&self, call: &Call<'_>, request: &GetXattr<'_>) -> Outcome<Values<'static>> {
@@ -312,11 +312,9 @@ fn is_private(call: &Call<'_>, name: &str) -> bool {
     brick::is_identity(name) || (call.caller.pid >= 0 && name == brick::MDATA)
 }
 
-/// Builds the reply's xdata: the pre-op and post-op attributes, if the request asked for them.
-fn iatt_xdata(request_xdata: &Dict<'_>, pre: Iatt, post: Iatt) -> Dict<'static> {
-    if !request_xdata.contains(IATT_KEY) {
-        return Dict::ABSENT;
-    }
+/// Builds the reply's xdata: the pre-op and post-op attributes. Upstream returns them unasked, and its client takes a
+/// brick of a disperse set for bad if the reply differs from the others'.
+fn iatt_xdata(pre: Iatt, post: Iatt) -> Dict<'static> {
     let iatt = |iatt: &Iatt| Value::Iatt(Box::new(iatt.clone()));
     Dict::from_iter([
         (&b"virt-gf-poststat"[..], iatt(&post)),
