@@ -262,6 +262,14 @@ impl Processes {
         }
     }
 
+    /// Stops the volume's self-heal daemon if it is GlusterFS's, which serves all volumes of the server.
+    pub fn stop_original_self_heal(&self, volume: &Volume) {
+        let Some(pid) = self.self_heal_pid(volume) else { return };
+        if fs::read_link(format!("/proc/{pid}/exe")).is_ok_and(|program| program.ends_with("glusterfsd")) {
+            terminate(pid);
+        }
+    }
+
     /// Stops the volume's self-heal daemon if it is running.
     pub fn stop_self_heal(&self, volume: &Volume) {
         if let Some(pid) = self.self_heal_pid(volume) {

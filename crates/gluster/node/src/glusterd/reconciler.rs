@@ -6,7 +6,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 
-use gluster_api::{Brick, Implementation, Volume, VolumeState};
+use gluster_api::{Brick, Geometry, Implementation, Volume, VolumeState};
 use gluster_conf::findings::{self, Component, Finding};
 use gluster_engine::pool::{Change, Pool};
 
@@ -33,6 +33,13 @@ pub fn run(glusterd: &Glusterd, committed: &Receiver<Committed>) {
         for old in &before.volumes {
             let new = pool.volumes.iter().find(|volume| volume.id == old.id);
             glusterd.stop_obsolete(old, new);
+        }
+        // GlusterFS's daemon never finishes a dispersed file that is being written, which would stall the takeover.
+        let is_dispersed = |volume: &&Volume| matches!(volume.geometry, Geometry::Dispersed { .. });
+        for volume in
+            pool.volumes.iter().filter(is_dispersed).filter(|_| is_replicated && !pool.is_handed_back)
+        {
+            glusterd.processes.stop_original_self_heal(volume);
         }
         for volume in pool.volumes.iter().filter(|volume| volume.state == VolumeState::Started) {
             let should_start =
