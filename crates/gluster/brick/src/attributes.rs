@@ -5,7 +5,7 @@ use gluster_format::iatt::{BASIC, Iatt, Times};
 use gluster_format::rpc::{ATIME, CTIME, CallTime, MTIME};
 use gluster_format::{Gfid, brick};
 use rustix::fs::{FileType, Stat, XattrFlags};
-use rustix::io::Result;
+use rustix::io::{Errno, Result};
 
 use crate::object::Object;
 use crate::striped_locks::StripedLocks;
@@ -111,7 +111,11 @@ pub fn touch(
         later(&mut new.atime, &mut new.atime_nsec);
     }
     if old.as_ref() != Some(&new) {
-        object.set_xattr(brick::MDATA, &brick::encode_mdata(&new), XattrFlags::empty())?;
+        match object.set_xattr(brick::MDATA, &brick::encode_mdata(&new), XattrFlags::empty()) {
+            // The operation itself has taken effect, and may be the unlink that frees a full disk.
+            Err(Errno::NOSPC) => return read_iatt(object, gfid),
+            stored => stored?,
+        }
     }
     Ok(iatt(Some(gfid), &object.stat()?, Some(&new)))
 }

@@ -54,8 +54,9 @@ const SCENARIOS: &[Scenario<GlusterContext>] = stories![
 ];
 
 /// Only Lockstep's glusterd runs both kinds of brick.
-const MIXED: Scenario<GlusterContext> =
-    scenario("mixed-bricks-4+2", true, |_| play(include_str!("gluster_disperse/mixed-bricks.sh"), Lockstep, (4, 2)));
+const MIXED: Scenario<GlusterContext> = scenario("mixed-bricks-4+2", true, |_| {
+    play(include_str!("gluster_disperse/mixed-bricks.sh"), Lockstep, (4, 2))
+});
 
 macro_rules! cases {
     ($($name:literal)*) => { &[$(($name, include_str!(concat!("gluster_servers/cases/", $name, ".sh")))),*] };

@@ -5,7 +5,8 @@ mkdir /srv/local
 for case in "$here"/case-*.sh; do
     name=$(basename $case .sh)
     for place in /mnt/ours /mnt/theirs /srv/local; do
-        mkdir $place/$name-${place##*/}
+        # A client frees the space of a removed file only when its lock has timed out.
+        await mkdir $place/$name-${place##*/}
         env -C $place/$name-${place##*/} LC_ALL=C.UTF-8 bash -c ". $case; echo status \$?" &>/mnt/${place##*/}.out
     done
     if grep 'command not found' /mnt/ours.out; then false; fi
