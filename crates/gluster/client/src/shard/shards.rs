@@ -225,6 +225,11 @@ pub(super) trait BlockOperation {
     /// Whether a missing shard is created.
     fn creates(&self) -> bool;
 
+    /// Whether the block turned out to be unlinked. A brick can still have a removed shard open.
+    fn shows_removal(_: &Self::Output) -> bool {
+        false
+    }
+
     /// Fails with ENOENT or ESTALE if the shard has been removed.
     fn run(
         &self,
@@ -262,6 +267,7 @@ impl ShardedFile<'_> {
             };
             if let Some(done) =
                 optional(operation.run(self.volume, &Caller::default(), (&shard, None)).await)?
+                && !O::shows_removal(&done)
             {
                 return Ok(Some((shard.gfid, done)));
             }

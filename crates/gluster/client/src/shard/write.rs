@@ -39,6 +39,10 @@ impl BlockOperation for Creating<'_> {
     ) -> Result<PrePost, Errno> {
         self.0.run(volume, caller, target).await
     }
+
+    fn shows_removal(done: &PrePost) -> bool {
+        DataChange::shows_removal(done)
+    }
 }
 
 impl BlockOperation for DataChange<'_> {
@@ -54,9 +58,11 @@ impl BlockOperation for DataChange<'_> {
         caller: &Caller<'_>,
         target: DataTarget<'_>,
     ) -> Result<PrePost, Errno> {
-        let done: PrePost = volume.change_data(caller, target, *self, true).await?;
-        // A brick can still have a removed shard open.
-        if target.1.is_none() && done.post.nlink == 0 { Err(Errno::STALE) } else { Ok(done) }
+        volume.change_data(caller, target, *self, true).await
+    }
+
+    fn shows_removal(done: &PrePost) -> bool {
+        done.post.nlink == 0
     }
 }
 

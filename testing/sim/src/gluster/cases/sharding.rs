@@ -49,3 +49,11 @@ fn a_dead_writer_leaves_no_shard_beyond_a_concurrent_truncation() {
         "c0 Write a w2; on c1>b0 MkNod: kill c1; c1 Write a w1 &; c0 Write a t0",
     );
 }
+
+#[test]
+fn a_truncation_of_an_unlinked_open_file_succeeds_or_has_no_effect() {
+    check(
+        &sharded(1, Replication::Three),
+        "c0 Write a w0; c0 Write a w0 r r r r r r r r r r r r &; c1 Truncate a &; c1 Unlink a",
+    );
+}
