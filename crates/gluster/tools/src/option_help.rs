@@ -95,6 +95,7 @@ const HELP: &[(&str, &str)] = &[
     ("ssl.ec-curve", "The curve of the key exchange: prime256v1, secp384r1 or X25519"),
     ("ssl.own-cert", "The file with the certificate"),
     ("ssl.private-key", "The file with the private key"),
+    ("storage.build-pgfid", "Record each file's parent directories in its attributes"),
     ("storage.create-directory-mask", "Permission bits that directories may have"),
     ("storage.create-mask", "Permission bits that files may have"),
     ("storage.force-create-mode", "Permission bits that files always get"),

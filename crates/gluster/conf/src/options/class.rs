@@ -75,7 +75,6 @@ pub const HALO: Support = Unsupported(Degraded, "Lockstep writes to all replicas
 pub const LEASES: Support = Unsupported(Degraded, "bricks grant no leases to Samba or NFS-Ganesha");
 pub const NFS: Support = Unsupported(Degraded, "Lockstep has no NFS server");
 pub const NO_ACL: Support = Unsupported(Degraded, "bricks always check permissions");
-pub const PARENT_IDS: Support = Unsupported(Degraded, "bricks do not keep trusted.pgfid attributes");
 pub const PATH_FORMAT: Support = Unsupported(Degraded, "bricks report paths only in the default format");
 pub const PLACEMENT: Support = Unsupported(Degraded, "Lockstep places files only by the hash of their names");
 pub const PROXY: Support = Unsupported(Degraded, "Lockstep has no gfproxy daemon");

@@ -289,7 +289,7 @@ pub const TABLE: &[VolumeOption] = &[
     row("storage.owner-gid", "storage/posix", "brick-gid", Translator("-1"), Int(-1, i64::MAX), Bricks(1), Implemented),
     row("storage.node-uuid-pathinfo", "storage/posix", "node-uuid-pathinfo", Translator("off"), Boolean, Bricks(3), class::PATH_FORMAT),
     row("storage.health-check-interval", "storage/posix", "health-check-interval", Translator("30"), Int(0, i64::MAX), Bricks(3), Implemented),
-    row("storage.build-pgfid", "storage/posix", "update-link-count-parent", Translator("off"), Boolean, Bricks(30600), class::PARENT_IDS),
+    row("storage.build-pgfid", "storage/posix", "update-link-count-parent", Translator("off"), Boolean, Bricks(30600), Implemented),
     row("storage.gfid2path", "storage/posix", "gfid2path", Translator("on"), Boolean, Bricks(31200), class::ALWAYS_NAMES),
     row("storage.gfid2path-separator", "storage/posix", "gfid2path-separator", Translator(":"), Any, Bricks(31200), class::PATH_FORMAT),
     row("storage.reserve", "storage/posix", "reserve", Translator("1"), PercentOrSize, Bricks(31300), Implemented),
