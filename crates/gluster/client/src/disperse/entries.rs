@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use gluster_format::Gfid;
 use gluster_format::dict::Dict;
-use gluster_format::fop::{Create, Created, Reply, Request};
+use gluster_format::fop::{Create, Created, Link, Reply, Request};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
 use super::DisperseSet;
 use super::answers::{Answers, encode};
-use super::claims::CONTENTS;
+use super::claims::{ATTRIBUTES, CONTENTS};
 use super::eager_lock::{Access, Joined};
 use super::fragment::{self, CONFIG, DATA, SIZE, VERSION, counters};
 use super::lookup::attributes_in;
@@ -123,7 +123,24 @@ impl DisperseSet {
             if is_removal { |_| Ok(Gfid::default()) } else { gfid_in };
         let Outcome { answers, agreed, .. } = self.change_names(caller, &names, &request, key).await?;
         let reply: RawReply = answers.take(agreed?)?;
-        if matches!(original, Request::Link(_)) { self.with_size(reply).await } else { Ok(reply) }
+        let Request::Link(link) = original else { return Ok(reply) };
+        if agreed? != self.all() {
+            Box::pin(self.spread_link(link, agreed?)).await?;
+        }
+        self.with_size(reply).await
+    }
+
+    /// Gives a new hard link to the bricks that are stale for its directory, since a brick without it loses its
+    /// fragment with the file's old name. Fails if too few fragments would be left then.
+    async fn spread_link(self: &Arc<Self>, link: &Link<'_>, mut linked: BrickSet) -> Result<(), Errno> {
+        if !self.snapshot().still_connected().difference(linked).is_empty() {
+            // What these two fail to do shows in the bricks that have the name.
+            let _ = self.heal_path(link.new_parent).await;
+            linked = self.settle_name(link.new_parent, &link.new_name).await.map_or(linked, |it| it.settled);
+        }
+        let file: Joined = self.join(link.gfid, ATTRIBUTES, Access::Read).await?;
+        let kept: BrickSet = file.found().sources(DATA).intersection(linked);
+        if kept.len() < self.data_bricks() { Err(Errno::NOTCONN) } else { Ok(()) }
     }
 
     pub(super) async fn create(

@@ -315,7 +315,7 @@ impl DisperseSet {
     }
 
     /// Heals the names that lead to an inode, from the highest directory that some brick lacks downwards.
-    async fn heal_path(self: &Arc<Self>, gfid: Gfid) -> Result<(), Errno> {
+    pub(super) async fn heal_path(self: &Arc<Self>, gfid: Gfid) -> Result<(), Errno> {
         let (mut names, mut inode): (Vec<Dentry>, Gfid) = (Vec::new(), gfid);
         let mut health: Health = self.survey(inode).await;
         while names.len() < DEPTH_MAX {

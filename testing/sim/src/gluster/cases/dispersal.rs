@@ -64,3 +64,12 @@ fn a_torn_stripe_does_not_turn_into_zeros_by_healing() {
          cut b0; c0 Write a w0; mend; c2 heal b1; cut b1; c0 Write a w0; mend; c2 heal b0; c2 heal b0",
     );
 }
+
+#[test]
+fn a_hard_link_reaches_a_brick_that_is_stale_for_its_directory() {
+    check(
+        &dispersed(2, 1),
+        "c0 Write a w0; c0 Mkdir d; cut b0; c0 Write a w1; mend; cut b1; c0 Mkdir d/e; mend
+         c0 Link a d/b !; c0 Unlink a !; c1 Read d/b !",
+    );
+}
