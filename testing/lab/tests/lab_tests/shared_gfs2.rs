@@ -84,10 +84,11 @@ fn three_servers_share_a_file_system_and_survive_one() {
     lab.inside("a", "gfs2_jadd -J 32 -j 1 /clustered");
     lab.wait_until(TIMEOUT, "c", mount);
 
+    // The nodes hand over locks for nearly every operation, which takes about 40 s in all. The limit only detects a hang.
     std::thread::scope(|scope| {
         for (server, _) in NODES {
             let lab = &lab;
-            scope.spawn(move || lab.inside_with_timeout(TIMEOUT * 2, server, &WORK.replace("LINES", "150")));
+            scope.spawn(move || lab.inside_with_timeout(TIMEOUT * 6, server, &WORK.replace("LINES", "150")));
         }
     });
     for (server, _) in NODES {
