@@ -84,8 +84,10 @@ fn play(script: &str, servers: Implementation, (data, redundancy): (u32, u32)) -
         std::fs::write(directory.path().join(format!("case-{name}.sh")), case)?;
     }
     let servers_word: &str = if servers == Lockstep { "ours" } else { "theirs" };
+    // fsx and pjdfstest are on the caller's path only.
     let line: String = format!(
-        "bash {}/story.sh {} {servers_word} {data} {redundancy}",
+        "PATH=\"$PATH:{}\" bash {}/story.sh {} {servers_word} {data} {redundancy}",
+        std::env::var("PATH")?,
         directory.path().display(),
         lockstep::path().display()
     );
