@@ -57,7 +57,8 @@ impl Journal {
             Self { source: source.to_owned(), target: target.to_owned(), since, limit_bytes, follower: None };
         let file = File::create(target).context(|| format!("create {}", target.display()))?;
         let mut journalctl = journal.journalctl();
-        journalctl.arg("--follow").stdout(file);
+        // Without --merge, --follow is limited to the latest boot, and exits if there is no entry yet.
+        journalctl.args(["--follow", "--merge"]).stdout(file);
         // SAFETY: runs in the forked child; one system call that allocates nothing.
         unsafe { journalctl.pre_exec(|| Ok(set_parent_process_death_signal(Some(Signal::KILL))?)) };
         journal.follower = Some(journalctl.spawn().context(|| "run journalctl".into())?);
@@ -114,5 +115,24 @@ impl Journal {
 impl Drop for Journal {
     fn drop(&mut self) {
         self.stop();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+    use std::time::Duration;
+
+    use super::Journal;
+
+    #[test]
+    fn the_export_waits_for_the_first_entry() {
+        if Command::new("journalctl").arg("--version").output().is_err() {
+            return eprintln!("skip the_export_waits_for_the_first_entry: no journalctl");
+        }
+        let directory = tempfile::tempdir().unwrap();
+        let mut journal = Journal::follow(directory.path(), &directory.path().join("text"), 0, 1000).unwrap();
+        std::thread::sleep(Duration::from_millis(500));
+        assert_eq!(journal.follower.as_mut().unwrap().try_wait().unwrap(), None);
     }
 }
