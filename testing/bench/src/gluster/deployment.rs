@@ -13,6 +13,10 @@ use crate::fio::{self, Target};
 
 const HEAL_TIME_MAX: Duration = Duration::from_secs(150);
 
+/// The time without progress after which the benchmark starts a heal by command. The original leaves some
+/// files to its next periodic crawl, ten minutes later.
+const HEAL_STALL: Duration = Duration::from_secs(5);
+
 /// Sets `$pids` to a server's brick processes, of either implementation. The brackets keep the shell itself
 /// from matching.
 const BRICKS: &str = "pids=$(grep -lE '(^|/)glusterfs[d]' /proc/[0-9]*/cmdline | cut -d / -f 3)";
@@ -99,10 +103,11 @@ impl Deployment {
             processor_s = self.processor_s(with_client)? - before;
         }
         if matches!(self.contender, Contender::Volume { .. }) {
-            values.push(self.heal()?);
+            // Before the heal, which may not end.
             let begun = Instant::now();
             self.pool.run(0, "gluster volume heal webData info")?;
-            values.push(begun.elapsed().as_secs_f64());
+            let info_s: f64 = begun.elapsed().as_secs_f64();
+            values.extend([self.heal()?, info_s]);
         }
         Ok(values)
     }
@@ -145,7 +150,8 @@ impl Deployment {
     }
 
     /// Kills a brick, writes files, and returns the seconds from the brick's restart until it is fully
-    /// healed. Polls the heal index directory directly, because `heal info` takes locks and time.
+    /// healed, or NaN if healing does not end. Polls the heal index directory directly, because `heal info`
+    /// takes locks and time.
     fn heal(&self) -> anyhow::Result<f64> {
         self.pool.run(1, &format!("{BRICKS}; kill -9 $pids"))?;
         self.pool.run_at_client(
@@ -156,10 +162,21 @@ impl Deployment {
         ensure!(missed.trim() != "0", "the brick missed nothing while it was dead");
         let begun = Instant::now();
         self.pool.run(0, "gluster volume start webData force")?;
-        let until = begun + HEAL_TIME_MAX;
-        while self.pool.run(0, left)?.trim() != "0" {
-            ensure!(Instant::now() < until, "nothing heals the brick that was dead");
+        let (mut pending, mut progressed) = (missed, begun);
+        while pending.trim() != "0" {
+            if begun.elapsed() > HEAL_TIME_MAX {
+                eprintln!("{} files are not healed after {HEAL_TIME_MAX:?}", pending.trim());
+                return Ok(f64::NAN);
+            }
+            if progressed.elapsed() > HEAL_STALL {
+                self.pool.run(0, "gluster volume heal webData")?;
+                progressed = Instant::now();
+            }
             std::thread::sleep(Duration::from_millis(20));
+            let now_pending = self.pool.run(0, left)?;
+            if now_pending != pending {
+                (pending, progressed) = (now_pending, Instant::now());
+            }
         }
         Ok(begun.elapsed().as_secs_f64())
     }
