@@ -102,6 +102,14 @@ impl OpenInodes {
         self.state().by_gfid.get(gfid).map_or(0, Vec::len)
     }
 
+    /// Each open inode with its number of descriptors, ordered by gfid.
+    pub fn counts(&self) -> Vec<(Gfid, usize)> {
+        let mut counts: Vec<(Gfid, usize)> =
+            self.state().by_gfid.iter().map(|(gfid, files)| (*gfid, files.len())).collect();
+        counts.sort_unstable();
+        counts
+    }
+
     pub fn inode_count(&self) -> usize {
         self.state().by_gfid.len()
     }

@@ -211,7 +211,7 @@ impl Brick {
         attributes::touch(object, gfid, time, scope, &self.inode_locks)
     }
 
-    /// Formats the brick's posix and locks sections of a statedump.
+    /// Formats the brick's posix, index, inode and locks sections of a statedump.
     pub fn statedump(&self) -> String {
         let (volume, files) = (&self.config.volume, self.open_inodes.file_count());
         let mut text = format!(
@@ -220,6 +220,13 @@ impl Brick {
             files.current,
             files.peak
         );
+        let pending: usize = self.index.pending_count(usize::MAX);
+        text += &format!("[xlator.features.index.{volume}-index]\nxattrop-pending-count={pending}\n\n");
+        for ((gfid, count), number) in self.open_inodes.counts().into_iter().zip(1..) {
+            let (directory, gfid) = (self.config.directory.display(), uuid::Uuid::from_bytes(gfid));
+            text +=
+                &format!("[conn.1.bound_xl.{directory}.active.{number}]\ngfid={gfid}\nfd-count={count}\n\n");
+        }
         for (gfid, locks) in self.locks.dump() {
             let path = self.path(&gfid).unwrap_or_default();
             let path = String::from_utf8_lossy(&path);

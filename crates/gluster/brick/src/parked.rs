@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use gluster_format::Gfid;
 use rustix::fs::AtFlags;
-use rustix::io::Result;
+use rustix::io::{Errno, Result};
 use uuid::Uuid;
 
 use crate::Brick;
@@ -21,6 +21,9 @@ use crate::object::Object;
 
 /// The directory, relative to the brick's root, whose hard links keep open but unlinked DHT link files alive.
 pub const UNLINK_DIRECTORY: &str = ".glusterfs/unlink";
+
+/// The most levels of directories that are removed from [`UNLINK_DIRECTORY`].
+const DEPTH_MAX: usize = 64;
 
 /// A hard link in `.glusterfs/unlink` that keeps an open but unlinked DHT link file alive. Dropping this
 /// value removes the link.
@@ -37,13 +40,22 @@ impl Drop for ParkedLink {
     }
 }
 
-/// Removes the links in `.glusterfs/unlink` that an earlier brick process left behind.
+/// Removes everything that an earlier brick process left behind in `.glusterfs/unlink`.
 pub fn clear(root: &Fd) -> Result<()> {
-    let directory = root.open_directory(UNLINK_DIRECTORY.as_bytes())?;
-    directory
-        .names(|_| true, usize::MAX)?
-        .iter()
-        .try_for_each(|name| directory.unlink(name, AtFlags::empty()))
+    empty(&root.open_directory(UNLINK_DIRECTORY.as_bytes())?, DEPTH_MAX)
+}
+
+fn empty(directory: &Fd, levels: usize) -> Result<()> {
+    for name in directory.names(|_| true, usize::MAX)? {
+        match directory.unlink(&name, AtFlags::empty()) {
+            Err(Errno::ISDIR) => {
+                empty(&directory.open_directory(&name)?, levels.checked_sub(1).ok_or(Errno::LOOP)?)?;
+                directory.unlink(&name, AtFlags::REMOVEDIR)?;
+            }
+            removed => removed?,
+        }
+    }
+    Ok(())
 }
 
 impl Brick {

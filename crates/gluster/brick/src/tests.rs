@@ -190,3 +190,19 @@ fn a_thin_arbiter_never_blames_both_bricks() {
     assert_eq!([add(-1, 0), add(0, 1)], [Ok(()), Ok(())]);
     assert_eq!(served.tree.root.object().xattr(brick::VOLUME_ID), Ok(None));
 }
+
+#[test]
+fn a_start_removes_directories_among_the_unlinked_files() {
+    if !is_root("a_start_removes_directories_among_the_unlinked_files") {
+        return;
+    }
+    let brick_dir = tempfile::tempdir().expect("a temporary directory");
+    let unlinked = brick_dir.path().join(".glusterfs/unlink");
+    std::fs::create_dir_all(unlinked.join("a/b")).unwrap();
+    std::fs::write(unlinked.join("a/file"), "").unwrap();
+    std::fs::write(brick_dir.path().join("kept"), "").unwrap();
+    std::os::unix::fs::symlink(brick_dir.path(), unlinked.join("link")).unwrap();
+    Brick::open(options(&brick_dir), Policy::default()).expect("a brick");
+    assert_eq!(std::fs::read_dir(unlinked).unwrap().count(), 0);
+    assert!(brick_dir.path().join("kept").exists());
+}
