@@ -3,6 +3,7 @@
 mod bricks;
 mod change;
 mod create;
+mod proposal;
 mod quota;
 mod set;
 mod tasks;

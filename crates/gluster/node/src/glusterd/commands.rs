@@ -133,6 +133,11 @@ impl Glusterd {
                 }
                 self.propose_with_brick_paths(&pool, change, &bricks, before.id, force)?;
                 self.wait_for_new(&name, &bricks);
+                if !before.is_redundant() && replicas.is_some_and(|replicas| replicas > 1) {
+                    // As in upstream, which considers these threads harmful on a replicated volume.
+                    let options = vec![("performance.client-io-threads".to_owned(), "off".to_owned())];
+                    self.commit(Change::Set { volume: name, options })?;
+                }
             }
             Request::Heal { volume, is_full } => self.heal(&pool, &volume, is_full)?,
             Request::SetHealing { volume, what, is_on } => {

@@ -35,6 +35,7 @@ impl Glusterd {
     /// Tries a change on a copy of `pool`, and checks that every server can apply it.
     pub(super) fn check_readable_by_all(&self, pool: &Pool, change: &Change) -> Result<(), Refusal> {
         pool.clone().apply(change)?;
+        pool.check_proposal(change)?;
         match change {
             // The commit explains what a pool that is not adopted yet needs.
             _ if !self.consensus().is_member() => Ok(()),

@@ -1,0 +1,165 @@
+//! Checks of a change that run only before it is proposed. The first release accepted what they refuse, and
+//! its log must still replay.
+
+use gluster_api::{Geometry, Refusal, Volume};
+use gluster_conf::options::{self, TABLE, ValueType, VolumeOption};
+
+use super::create::check_order;
+use super::{Change, NewBrick, Pool};
+
+/// The longest name of a file, which a brick's volfile must not exceed.
+const NAME_BYTES_MAX: usize = 254;
+
+impl Pool {
+    /// Checks a change that [`Self::apply`] accepts.
+    ///
+    /// # Errors
+    /// If GlusterFS would refuse it.
+    pub fn check_proposal(&self, change: &Change) -> Result<(), Refusal> {
+        match change {
+            Change::Create(new) => check_name_lengths(&new.name, &new.bricks),
+            Change::ReplaceBrick { volume, new, .. } => check_name_lengths(volume, std::slice::from_ref(new)),
+            Change::AddBricks { volume, replicas, bricks, force, .. } => {
+                check_name_lengths(volume, bricks)?;
+                let volume: &Volume = self.volume(volume)?;
+                match replicas.filter(|replicas| !force && *replicas > volume.geometry.replicas()) {
+                    Some(replicas) => check_new_replicas(volume, bricks, replicas),
+                    None => Ok(()),
+                }
+            }
+            Change::Set { volume, options } if volume != "all" => {
+                let volume: &Volume = self.volume(volume)?;
+                options.iter().try_for_each(|(key, value)| check_option(volume, options::key(key)?, value))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+fn check_name_lengths(volume: &str, bricks: &[NewBrick]) -> Result<(), Refusal> {
+    let is_too_long =
+        |brick: &&NewBrick| format!("{volume}.{}{}.vol", brick.host, brick.path).len() > NAME_BYTES_MAX;
+    bricks.iter().find(is_too_long).map_or(Ok(()), |brick| {
+        Refusal::new(format!("Volume file path for volume {volume} and brick path {brick} is too long."))
+    })
+}
+
+/// Refuses a new replica on a server that already has a brick of the set.
+fn check_new_replicas(volume: &Volume, new: &[NewBrick], replicas: u32) -> Result<(), Refusal> {
+    let each: usize = (new.len() / volume.subvolume_count()).max(1);
+    for (set, added) in volume.sets().zip(new.chunks(each)) {
+        let mut bricks: Vec<NewBrick> = (set.iter())
+            .map(|brick| NewBrick {
+                server: brick.server,
+                host: brick.host.clone(),
+                path: brick.path.clone(),
+            })
+            .collect();
+        bricks.extend_from_slice(added);
+        check_order(&bricks, Geometry::replicated(replicas))?;
+    }
+    Ok(())
+}
+
+fn check_option(volume: &Volume, key: &str, value: &str) -> Result<(), Refusal> {
+    let Some(option): Option<&VolumeOption> = TABLE.iter().find(|option| option.key == key) else {
+        return Ok(());
+    };
+    match (key, &option.value_type) {
+        ("cluster.lock-migration", _) if volume.is_redundant() => Refusal::new(
+            "Lock migration is a experimental feature. Currently works with pure distribute volume only",
+        ),
+        ("cluster.rebal-throttle", _)
+            if !value.parse().is_ok_and(|files: u32| files > 0)
+                && !["lazy", "normal", "aggressive"]
+                    .iter()
+                    .any(|level| value.eq_ignore_ascii_case(level)) =>
+        {
+            Refusal::new(format!("{key} should be {{lazy|normal|aggressive}} or a number"))
+        }
+        ("diagnostics.brick-log-level" | "diagnostics.client-log-level", ValueType::OneOf(levels))
+            if !levels.contains(&value) =>
+        {
+            Refusal::new(format!(
+                "option log-level {value}: '{value}' is not valid (possible options are {}.)",
+                levels.join(", ")
+            ))
+        }
+        (_, ValueType::Int(0.., _)) if value.starts_with('-') => {
+            Refusal::new(format!("invalid number format \"{value}\" in option \"{}\"", option.name))
+        }
+        (_, ValueType::Addresses)
+            if value.contains('(') && value.split(',').any(|entry| !entry.starts_with('/')) =>
+        {
+            Refusal::new(format!(
+                "option {} {value}: '{value}' is not a valid internet-address-list",
+                option.name
+            ))
+        }
+        _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use uuid::Uuid;
+
+    use super::*;
+    use crate::pool::{NewVolume, Peer};
+
+    fn brick(server: u128, path: &str) -> NewBrick {
+        NewBrick { server: Uuid::from_u128(server), host: format!("s{server}"), path: path.to_owned() }
+    }
+
+    fn pool() -> Pool {
+        let peers =
+            (1..=3).map(|id| Peer { id: Uuid::from_u128(id), names: vec![format!("s{id}")] }).collect();
+        let mut pool = Pool { peers, ..Pool::default() };
+        let volume = NewVolume {
+            name: "v".to_owned(),
+            id: Uuid::nil(),
+            geometry: Geometry::replicated(2),
+            bricks: vec![brick(1, "/a"), brick(2, "/a")],
+            user: String::new(),
+            password: String::new(),
+            force: false,
+            thin_arbiter: None,
+        };
+        pool.apply(&Change::Create(Box::new(volume))).unwrap();
+        pool
+    }
+
+    /// Whether a change may be proposed. It must replay from a log in any case.
+    fn is_proposed(change: &Change) -> bool {
+        pool().apply(change).unwrap();
+        pool().check_proposal(change).is_ok()
+    }
+
+    #[test]
+    fn values_that_upstream_refuses_are_not_proposed() {
+        for (key, good, bad) in [
+            ("client-log-level", "TRACE", "trace"),
+            ("brick-log-buf-size", "0", "-0"),
+            ("auth.allow", "/a(10.0.0.1|10.0.0.2),/(*)", "/(*),a(10.0.0.1)"),
+            ("rebal-throttle", "64", "garbage"),
+        ] {
+            let set =
+                |value: &str| Change::Set { volume: "v".into(), options: vec![(key.into(), value.into())] };
+            assert!(is_proposed(&set(good)) && !is_proposed(&set(bad)), "{key}");
+        }
+    }
+
+    #[test]
+    fn a_new_replica_needs_its_own_server_and_a_short_path() {
+        let add = |brick, force| Change::AddBricks {
+            volume: "v".into(),
+            replicas: Some(3),
+            has_arbiter: false,
+            bricks: vec![brick],
+            force,
+        };
+        assert!(is_proposed(&add(brick(3, "/b"), false)) && is_proposed(&add(brick(1, "/b"), true)));
+        assert!(!is_proposed(&add(brick(1, "/b"), false)));
+        assert!(!is_proposed(&add(brick(3, &"/long".repeat(50)), true)));
+    }
+}
