@@ -171,11 +171,12 @@ impl BrickService {
         let _ = self.server.set(Arc::downgrade(server));
     }
 
-    /// Writes a statedump for each brick to `directory`, named as upstream does: `PATH.PID.dump.TIME`.
+    /// Writes a statedump for each brick to its `statedump-path` or else to `default`, named as upstream does:
+    /// `PATH.PID.dump.TIME`.
     ///
     /// # Errors
     /// If a file cannot be written.
-    pub fn write_statedumps(&self, directory: &Path) -> io::Result<()> {
+    pub fn write_statedumps(&self, default: &Path) -> io::Result<()> {
         let now = Timestamp::now();
         let time = now.strftime("%F %T.%6f +0000");
         for (number, entry) in self.bricks.iter().enumerate() {
@@ -191,6 +192,8 @@ impl BrickService {
             // The process's umask is 0, so the mode must be explicit.
             let mut options = std::fs::File::options();
             options.write(true).create(true).truncate(true).mode(0o600);
+            let policy = served.access_policy();
+            let directory: &Path = policy.statedump_directory.as_deref().unwrap_or(default);
             options.open(directory.join(name))?.write_all(text.as_bytes())?;
         }
         Ok(())

@@ -12,6 +12,7 @@ use gluster_brick::{Brick, BrickConfig};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM, SIGUSR1};
 use signal_hook::iterator::Signals;
+use tracing::level_filters::LevelFilter;
 use uuid::Uuid;
 
 use crate::bricks::{BrickService, Export};
@@ -26,8 +27,8 @@ const DEFAULT_RUN_DIRECTORY: &str = "/var/run/gluster";
 
 /// Serve bricks of GlusterFS volumes.
 ///
-/// SIGHUP reopens the log and reloads the volfiles. SIGUSR1 writes a statedump of each brick to the directory
-/// of the socket, or to /var/run/gluster.
+/// SIGHUP reopens the log and reloads the volfiles. SIGUSR1 writes a statedump of each brick to its
+/// `server.statedump-path`, the directory of the socket, or to /var/run/gluster.
 #[derive(Parser)]
 #[command(name = "glusterfsd", version)]
 struct Arguments {
@@ -37,6 +38,21 @@ struct Arguments {
     /// The address and port to listen on
     #[arg(long, value_name = "ADDRESS:PORT", default_value = "[::]:49152")]
     listen: SocketAddr,
+    /// The port to listen on, instead of that of --listen
+    #[arg(long, value_name = "PORT")]
+    brick_port: Option<u16>,
+    /// Another spelling of --brick-port. No other option can be set in this way
+    #[arg(long, value_name = "TRANSLATOR.listen-port=PORT", value_parser = listen_port)]
+    xlator_option: Option<u16>,
+    /// Needs no effect: the process always stays in the foreground
+    #[arg(short = 'N', long)]
+    no_daemon: bool,
+    /// Needs no effect: it only labels the process
+    #[arg(long, value_name = "NAME")]
+    volfile_id: Option<String>,
+    /// TRACE, DEBUG, INFO, WARNING, ERROR, CRITICAL or NONE
+    #[arg(short = 'L', long, value_name = "LEVEL", value_parser = log_level)]
+    log_level: Option<LevelFilter>,
     /// Write the log to this file instead of standard error; SIGHUP reopens it after rotation
     #[arg(short = 'l', long, value_name = "FILE")]
     log_file: Option<PathBuf>,
@@ -49,6 +65,15 @@ struct Arguments {
     /// This server's UUID in the pool
     #[arg(long, value_name = "UUID")]
     server_id: Option<Uuid>,
+}
+
+fn listen_port(option: &str) -> Result<u16, &'static str> {
+    let port: Option<u16> = option.split_once(".listen-port=").and_then(|(_, port)| port.parse().ok());
+    port.ok_or("only listen-port can be set here; put other options into the volfile")
+}
+
+fn log_level(name: &str) -> Result<LevelFilter, String> {
+    logging::parse_level(name).map_err(|why| why.to_string())
 }
 
 /// The command-line definition, for manual pages and shell completion.
@@ -89,7 +114,8 @@ fn raise_file_limit() {
 }
 
 fn serve(arguments: &Arguments) -> anyhow::Result<()> {
-    logging::Log::new("glusterfsd").file(arguments.log_file.as_deref()).start()?;
+    let log = logging::Log::new("glusterfsd").file(arguments.log_file.as_deref());
+    arguments.log_level.into_iter().fold(log, logging::Log::level).start()?;
     crate::abort_on_panic();
     raise_file_limit();
     let hostname = rustix::system::uname().nodename().to_string_lossy().into_owned();
@@ -112,7 +138,9 @@ fn serve(arguments: &Arguments) -> anyhow::Result<()> {
     );
     // Install the handlers first: glusterd may send SIGHUP as soon as the port is open.
     let mut signals = Signals::new([SIGTERM, SIGINT, SIGHUP, SIGUSR1])?;
-    let listener = TcpListener::bind(arguments.listen).with_context(|| arguments.listen.to_string())?;
+    let port: u16 = arguments.xlator_option.or(arguments.brick_port).unwrap_or(arguments.listen.port());
+    let address: SocketAddr = SocketAddr::new(arguments.listen.ip(), port);
+    let listener = TcpListener::bind(address).with_context(|| address.to_string())?;
     tracing::info!("listening at {}", listener.local_addr()?);
     let process = format!(
         "CTX_ID:{}-GRAPH_ID:0-PID:{}-HOST:{hostname}-PC_NAME:glusterfsd-RECON_NO:-0",

@@ -84,8 +84,6 @@ pub const SERIALIZER: Support = Unsupported(Degraded, "bricks have no dentry ser
 pub const SHARED_STORAGE: Support =
     Unsupported(Degraded, "Lockstep does not create or mount gluster_shared_storage");
 pub const SNAPSHOTS: Support = Unsupported(Degraded, "Lockstep has no snapshots");
-pub const STATEDUMP_PATH: Support =
-    Unsupported(Degraded, "bricks write statedumps only to the run directory");
 pub const STATIC_AUTH: Support =
     Unsupported(Degraded, "bricks always disconnect a client that is no longer allowed");
 pub const TRANSPORT: Support = Unsupported(Degraded, "Lockstep serves only TCP");

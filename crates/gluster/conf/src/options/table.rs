@@ -161,7 +161,7 @@ pub const TABLE: &[VolumeOption] = &[
     row("server.all-squash", "protocol/server", "all-squash", Translator("off"), Boolean, Bricks(60000), Implemented),
     row("server.anonuid", "protocol/server", "anonuid", Translator("65534"), Int(0, 4294967295), Bricks(3), Implemented),
     row("server.anongid", "protocol/server", "anongid", Translator("65534"), Int(0, 4294967295), Bricks(3), Implemented),
-    row("server.statedump-path", "protocol/server", "statedump-path", Translator("/var/run/gluster"), Path, Bricks(1), class::STATEDUMP_PATH),
+    row("server.statedump-path", "protocol/server", "statedump-path", Translator("/var/run/gluster"), Path, Bricks(1), Implemented),
     row("server.outstanding-rpc-limit", "protocol/server", "rpc.outstanding-rpc-limit", Translator("64"), Int(0, 65536), Bricks(3), class::CONNECTIONS),
     row("server.ssl", "protocol/server", "transport.socket.ssl-enabled", Volfile("off"), Boolean, Bricks(2), Implemented),
     row("auth.ssl-allow", "protocol/server", "!ssl-allow", Volfile("*"), Addresses, Bricks(30600), Implemented),

@@ -80,7 +80,9 @@ const GENERATED: &[(&str, &str, Support)] = &[
     ("cluster/distribute", "commit-hash", DAEMON_ARGUMENT),
     ("cluster/distribute", "decommissioned-bricks", Implemented),
     ("cluster/distribute", "node-uuid", DAEMON_ARGUMENT),
+    ("cluster/distribute", "read-freq-threshold", class::OBSOLETE),
     ("cluster/distribute", "rebalance-cmd", DAEMON_ARGUMENT),
+    ("cluster/distribute", "write-freq-threshold", class::OBSOLETE),
     (
         "cluster/distribute",
         "rebalance-filter",

@@ -111,8 +111,9 @@ impl BrickService {
             return Err(SetVolumeError::NoProcessUuid);
         }
         let id = served.volume_id.to_string();
-        let is_thin_arbiter: bool = served.volume_id.is_nil();
-        if !is_thin_arbiter && handshake.text("volume-id").is_some_and(|other| other != id.as_bytes()) {
+        if !served.volume_id.is_nil()
+            && handshake.text("volume-id").is_some_and(|other| other != id.as_bytes())
+        {
             return Err(SetVolumeError::OtherVolume);
         }
         let (policy, origin): (Arc<AccessPolicy>, Origin) = (served.access_policy(), Origin::of(connection));
@@ -137,7 +138,7 @@ impl BrickService {
             && !policy.maps_callers()
             && is_whole
             && brick.policy().trash.is_none()
-            && !is_thin_arbiter;
+            && !brick.policy().is_thin_arbiter;
         Ok(Binding {
             number,
             brick,

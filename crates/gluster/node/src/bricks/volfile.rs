@@ -32,7 +32,7 @@ const UPCALL: &str = "features/upcall";
 pub struct Export {
     /// The `remote-subvolume` that clients ask for, which is the brick's path.
     pub name: String,
-    /// Nil for a thin arbiter, which serves any volume.
+    /// Nil for a brick that serves any volume: a thin arbiter, or one whose volfile has no `volume-id`.
     pub volume_id: Uuid,
     access_policy: RwLock<Arc<AccessPolicy>>,
 }
@@ -46,6 +46,8 @@ pub struct AccessPolicy {
     pub tls: Option<Arc<TlsConfig>>,
     /// With `manage-gids`, the source of callers' supplementary groups.
     groups: Option<GroupCache>,
+    /// `statedump-path`, which is an option of the same translator.
+    pub statedump_directory: Option<PathBuf>,
 }
 
 impl AccessPolicy {
@@ -104,9 +106,10 @@ impl Export {
         let posix = find(POSIX).ok_or(VolfileError::Missing("a volume of type storage/posix"))?;
         let server = find(SERVER).ok_or(VolfileError::Missing("a volume of type protocol/server"))?;
         let directory = posix.get("directory").ok_or(VolfileError::Missing("`option directory`"))?;
-        let id = match find(THIN_ARBITER) {
-            Some(_) => Some(Uuid::nil()),
-            None => posix.get("volume-id").and_then(|id| Uuid::try_parse(id).ok()).filter(|id| !id.is_nil()),
+        // Without an id, only a directory that belongs to no volume can be served.
+        let id = match posix.get("volume-id").filter(|_| find(THIN_ARBITER).is_none()) {
+            None => Some(Uuid::nil()),
+            Some(id) => Uuid::try_parse(id).ok().filter(|id| !id.is_nil()),
         };
         let volume_id = id.ok_or(VolfileError::Missing("`option volume-id` with a UUID"))?;
         let name =
@@ -117,6 +120,7 @@ impl Export {
             squash: squash(server),
             tls: TlsConfig::if_enabled(&server.options).map(Arc::new),
             groups: groups(server),
+            statedump_directory: server.get("statedump-path").map(PathBuf::from),
         };
         let served = Self { name: name.clone(), volume_id, access_policy: RwLock::new(Arc::new(terms)) };
         let options = BrickConfig {

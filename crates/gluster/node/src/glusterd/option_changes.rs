@@ -1,6 +1,8 @@
 //! `volume set` and `volume reset`. An unsupported setting cannot be added, and a stored one can always be
 //! removed.
 
+use std::path::Path;
+
 use gluster_api::quota::{DEEM_STATFS, INODE_QUOTA, QUOTA};
 use gluster_api::{Refusal, Response};
 use gluster_conf::findings::{self, Component, Finding};
@@ -50,6 +52,9 @@ impl Glusterd {
             let key: &str = options::key_in(key, pool.release())?;
             volume.map_or(Ok(()), |volume| check_disperse_option(volume, key, value))?;
             volume.map_or(Ok(()), |volume| self.check_trash_option(pool, volume, key, value))?;
+            if key == "server.statedump-path" && value.starts_with('/') && !Path::new(value).is_dir() {
+                return Refusal::new(format!("{value}: Not a directory"));
+            }
             if key == DEEM_STATFS && volume.is_some_and(|volume| !volume.has_quota()) {
                 return Refusal::new(format!("Cannot set {key}. Enable quota first."));
             }
