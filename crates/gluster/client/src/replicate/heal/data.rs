@@ -34,6 +34,10 @@ impl DataHealPlan {
     fn size(&self, replica: usize) -> u64 {
         self.copies[replica].attributes.size
     }
+
+    fn is_source_sparse(&self) -> bool {
+        self.copies[self.source].attributes.blocks.saturating_mul(512) < self.size(self.source)
+    }
 }
 
 /// The number of bytes that a data heal has written to the sinks, and the sinks on which it failed.
@@ -272,7 +276,8 @@ impl Replicate {
             if length == 0 { BrickSet::NONE } else { plan.sinks.intersection(self.data_bricks()) };
         // The plan extended these sinks, so they have a hole at this offset.
         let extended: BrickSet = sinks.iter().filter(|sink| offset >= plan.size(*sink)).collect();
-        if sinks != extended && self.self_heal.options.compares_blocks {
+        // Even the `full` algorithm compares a sparse file, or it would fill the sinks' holes with zeros.
+        if sinks != extended && (self.self_heal.options.compares_blocks || plan.is_source_sparse()) {
             let request =
                 |_| Request::RChecksum(RChecksum { gfid, fd, offset, size, ..RChecksum::default() });
             let sums = self.call(sinks.with(plan.source), &self.healer_caller(), &[], request).await;
@@ -292,7 +297,8 @@ impl Replicate {
             .await?;
         let (reply, bytes) = answer.decode::<ReadReply<'_>>()?;
         let bytes = &bytes[..bytes.len().min(reply.size as usize)];
-        if bytes.iter().all(|byte| *byte == 0) {
+        // Zeros that the source has allocated, as in a preallocated image, are allocated on the sinks too.
+        if plan.is_source_sparse() && bytes.iter().all(|byte| *byte == 0) {
             sinks = sinks.difference(extended);
         }
         self.check_connections(job)?;
