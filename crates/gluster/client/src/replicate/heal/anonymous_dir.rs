@@ -90,6 +90,14 @@ impl Replicate {
         }
     }
 
+    /// Removes a parked file that an administrator has given up. Parked on several bricks, it would be kept
+    /// as the victim of an interrupted rename.
+    pub(super) async fn unpark(&self, sink: usize, file: &BrickCopy) {
+        if let Some(anonymous_dir) = &self.self_heal.anonymous_dir {
+            self.healer(sink).remove_internal_entry(anonymous_dir.gfid, &parked_name(file), false).await;
+        }
+    }
+
     /// Gives each inode that a brick has only in its anonymous inode directory the name that it has on another brick.
     /// No changelog leads to that name if the brick has lost a rename in a power failure.
     ///

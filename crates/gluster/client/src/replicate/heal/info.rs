@@ -42,18 +42,15 @@ impl Replicate {
     /// disconnects.
     pub async fn heal_info(&self, member: usize, mut report: impl FnMut(HealEntry)) -> Result<(), Errno> {
         for index_key in [PENDING_INDEX, DIRTY_INDEX] {
-            let mut list = match self
-                .healer(member)
-                .open_directory(self.healer(member).index_gfid(index_key).await?)
-                .await
-            {
+            let index: Gfid = self.healer(member).index_gfid(index_key).await?;
+            let mut list = match self.healer(member).open_directory(index).await {
                 Err(Errno::NOENT | Errno::STALE) => continue,
                 list => list?,
             };
             while let Some(names) = list.next_names().await? {
                 let gfids = names.iter().filter_map(|name| Uuid::try_parse_ascii(name).ok());
-                let entries =
-                    gfids.map(|gfid| self.heal_entry(member, gfid.into_bytes(), index_key == DIRTY_INDEX));
+                let entries = gfids
+                    .map(|gfid| self.heal_entry(member, index, gfid.into_bytes(), index_key == DIRTY_INDEX));
                 let mut entries = stream::iter(entries).buffered(CONCURRENT);
                 while let Some(entry) = entries.next().await {
                     entry.into_iter().for_each(&mut report);
@@ -63,13 +60,24 @@ impl Replicate {
         Ok(())
     }
 
-    async fn heal_entry(&self, member: usize, gfid: Gfid, is_of_dirty_index: bool) -> Option<HealEntry> {
+    async fn heal_entry(
+        &self,
+        member: usize,
+        index: Gfid,
+        gfid: Gfid,
+        is_of_dirty_index: bool,
+    ) -> Option<HealEntry> {
         let mut xdata = self.lookup_xdata.clone();
         xdata.push(&b"glusterfs.multi-dom-lk-cnt-req"[..], Value::Uint(1));
         for domain in [&self.name, &self.self_heal.domain] {
             xdata.push(lock_count_key(domain).into_bytes(), Value::Uint(1));
         }
         let replies = self.lookup_copies_with(Loc::Inode(gfid), xdata).await;
+        if matches!(replies[member], Err(Errno::NOENT | Errno::STALE)) {
+            // The inode was removed. Without a self-heal daemon its entry would stay forever.
+            let name: String = Uuid::from_bytes(gfid).to_string();
+            self.healer(member).remove_internal_entry(index, name.as_bytes(), false).await;
+        }
         replies[member].as_ref().ok()?;
         let present = self.all().iter().filter(|replica| replies[*replica].is_ok()).collect();
         let copies: Vec<BrickCopy> = replies.into_iter().map(Result::unwrap_or_default).collect();

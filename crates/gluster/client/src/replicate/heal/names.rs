@@ -108,6 +108,9 @@ impl Replicate {
             if !(is_foreign && wanted.is_none() && self.entry_sources(job, &parent)?.contains(sink)) {
                 self.replace_entry(job, sink, name, old, source.zip(wanted)).await?;
             }
+            if let Some(loser) = found(sink).filter(|old| resolution.is_some() && old.kind() != DIRECTORY) {
+                self.unpark(sink, loser).await;
+            }
         }
         Ok(())
     }
