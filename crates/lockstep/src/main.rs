@@ -130,7 +130,7 @@ fn run(options: Options) -> ExitCode {
 /// Returns the command whose symlink this program was invoked through.
 fn by_file_name(called_as: &Path) -> Option<&'static Personality> {
     let name = called_as.file_name()?.to_str()?;
-    personality::find(name).filter(|p| p.link.is_some())
+    personality::find(name).filter(|p| p.runs_through_link())
 }
 
 fn unknown(word: &str) -> ExitCode {

@@ -86,6 +86,7 @@ pub const PERSONALITIES: &[Personality] = &[
     row(Group::Gluster, "gluster", gluster_tools::gluster, gluster_tools::command_line).linked("sbin"),
     row(Group::Gluster, "glusterd", gluster_node::glusterd, gluster_node::glusterd_command_line).linked("sbin"),
     row(Group::Gluster, "mount.glusterfs", gluster_mount::mount, gluster_mount::command_line).linked("sbin"),
+    row(Group::Gluster, "glusterfs", gluster_mount::glusterfs, gluster_mount::glusterfs_command_line),
     row(Group::Gluster, "mount-health", gluster_mount::mount_health, gluster_mount::mount_health_command_line),
     row(Group::Installation, "links", installation::links::main, installation::links::command_line),
     row(Group::Installation, "upgrade", installation::upgrade::main, installation::upgrade::command_line),
@@ -133,6 +134,12 @@ impl Group {
 impl Personality {
     const fn linked(self, directory: &'static str) -> Self {
         Self { link: Some(directory), ..self }
+    }
+
+    /// Whether a link with the command's name runs it. `glusterfs` is not installed as a link, because
+    /// GlusterFS's own programs need the original.
+    pub fn runs_through_link(&self) -> bool {
+        self.link.is_some() || self.name == "glusterfs"
     }
 
     /// Returns the usual way to invoke the command: `drbdadm`, or `lockstep lab`.

@@ -49,6 +49,8 @@ pub(crate) fn parse_size(text: &str) -> Option<u64> {
 /// The DHT options that control how names are spread over subvolumes.
 #[derive(Debug)]
 pub(crate) struct DhtOptions {
+    /// The name of the translator.
+    pub name: String,
     pub hash: Arc<NameHash>,
     /// For each subvolume, whether `remove-brick` is draining it (`decommissioned-bricks`).
     pub is_decommissioned: Vec<bool>,
@@ -78,6 +80,7 @@ impl DhtOptions {
         let is_leaving = |it: &Subvolume| leaving().any(|name| name == it.name || name == it.alias);
         let spread = option("directory-layout-spread").and_then(|count| count.parse().ok());
         Self {
+            name: graph.distribute.name.clone(),
             hash: Arc::clone(&graph.hash),
             is_decommissioned: graph.subvolumes.iter().map(is_leaving).collect(),
             is_weighted: is_on("weighted-rebalance", true),

@@ -61,6 +61,7 @@ use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
 use crate::healer_client::HealerClient;
+use crate::state::TranslatorState;
 use crate::transport::{RawReply, Transport};
 use answers::{Answers, encode};
 
@@ -233,17 +234,18 @@ impl DisperseSet {
     }
 
     /// The set's section of a statedump, in the format of `ec_dump_private`.
-    pub fn statedump(&self) -> String {
+    pub fn state(&self) -> TranslatorState {
         let (bricks, up): (usize, BrickSet) = (self.numbers.len(), self.snapshot().still_connected());
         let mask: String =
             (0..bricks).rev().map(|brick| if up.contains(brick) { '1' } else { '0' }).collect();
-        format!(
-            "[cluster/disperse.{}]\nnodes={bricks}\nredundancy={}\nfragment_size={CHUNK_BYTES}\nstripe_size={}\n\
-             childs_up={}\nchilds_up_mask={mask}\n",
-            self.name,
-            self.redundancy(),
-            self.stripe_bytes(),
-            up.len()
-        )
+        let mut state: TranslatorState = TranslatorState::new("cluster/disperse", &self.name);
+        state.add("up", u8::from(up.len() >= self.data_bricks()));
+        state.add("nodes", bricks);
+        state.add("redundancy", self.redundancy());
+        state.add("fragment_size", CHUNK_BYTES);
+        state.add("stripe_size", self.stripe_bytes());
+        state.add("childs_up", up.len());
+        state.add("childs_up_mask", mask);
+        state
     }
 }

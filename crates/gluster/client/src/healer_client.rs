@@ -72,7 +72,8 @@ impl HealerClient {
         values.get(key).and_then(Value::as_bytes).map(<[u8]>::to_vec).ok_or(Errno::IO)
     }
 
-    async fn text_xattr(&self, gfid: Gfid, key: &str) -> Option<Vec<u8>> {
+    /// The value of a virtual xattr that is text, or `None` if the brick does not provide it.
+    pub async fn text_xattr(&self, gfid: Gfid, key: &str) -> Option<Vec<u8>> {
         Value::Text(self.xattr(gfid, key).await.ok()?.into()).as_text().map(<[u8]>::to_vec)
     }
 

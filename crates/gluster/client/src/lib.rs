@@ -31,6 +31,7 @@ mod replicate;
 mod session;
 mod shard;
 mod spawner;
+mod state;
 mod transport;
 mod volume;
 
@@ -43,6 +44,7 @@ pub use quorum::Quorum;
 pub use replicate::{CrawlStats, HealEntry, HealStatus, Resolution, ResolveError};
 pub use session::{CachedDirEntry, CompoundPurpose, InFlightCall, LeaseCoverage, LogicalTime, Session};
 pub use spawner::{BackgroundTasks, Spawner};
+pub use state::TranslatorState;
 pub use transport::{RawReply, Task, Transport};
 pub use volume::rebalance::{RebalancePlan, RebalanceProgress};
 pub use volume::{

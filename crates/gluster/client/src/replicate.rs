@@ -19,6 +19,7 @@ mod reading;
 mod replies;
 mod requested_xattrs;
 mod short_writes;
+mod state;
 mod thin_arbiter;
 mod transaction;
 
@@ -147,16 +148,6 @@ impl Replicate {
     /// Whether `name`, taken from a link file, refers to this subvolume.
     pub fn is_named(&self, name: &str) -> bool {
         self.name == name || self.alias == name
-    }
-
-    /// The replica set's section of a statedump, in the format of `afr_priv_dump`.
-    pub fn statedump(&self) -> String {
-        let mut text = format!("[cluster/replicate.{}]\nchild_count={}\n", self.name, self.bricks.len());
-        for (at, brick) in self.bricks.iter().enumerate() {
-            let is_up = u8::from(self.transport.connection(brick.number).is_some());
-            text += &format!("child_up[{at}]={is_up}\npending_key[{at}]={}\n", brick.pending_key);
-        }
-        text
     }
 
     /// Returns the volume-wide numbers by which the RPC layer addresses this replica set's bricks, in replica

@@ -52,6 +52,8 @@ pub struct BrickConnections {
     leasing: OnceLock<Arc<Leasing>>,
     /// The directory to request with `subdir-mount`, which the bricks then present as the root.
     pub subdirectory: OnceLock<String>,
+    /// Present if the bricks must keep their volume. It holds the `volume-id` of the first brick that connected.
+    volume_id: OnceLock<OnceLock<Vec<u8>>>,
     /// Overrides [`RETRY`], the default delay between attempts to connect to a brick.
     pub retry: OnceLock<Duration>,
     /// Which calls to the bricks carry the client's timestamp (`features.ctime`): a [`TimestampMode`], stored
@@ -138,6 +140,7 @@ impl BrickConnections {
             reactor: Reactor::start()?,
             leasing: OnceLock::new(),
             subdirectory: OnceLock::new(),
+            volume_id: OnceLock::new(),
             retry: OnceLock::new(),
             times: AtomicU8::new(TimestampMode::OfChanges as u8),
             name: name.to_owned(),
@@ -237,6 +240,18 @@ impl BrickConnections {
         *locked(&self.volume) = Arc::downgrade(volume);
     }
 
+    /// The current graph, unless it has been dropped.
+    pub fn volume(&self) -> Option<Arc<client::Volume>> {
+        locked(&self.volume).upgrade()
+    }
+
+    /// Whether the brick of a `protocol/client` translator is connected.
+    pub fn is_connected(&self, brick: &Volume) -> bool {
+        self.all()
+            .iter()
+            .any(|link| link.host_and_path() == host_and_path(brick) && link.connection().is_some())
+    }
+
     /// Permanently closes the connections to all bricks except those whose indices in this connection table
     /// are in `bricks`.
     pub fn disconnect_all_except(&self, bricks: &[usize]) {
@@ -260,8 +275,7 @@ impl BrickConnections {
                     self.note_connection_change(link);
                     link.was_tried.store(true, Release);
                     tracing::info!("connected to {}", link.translator.name);
-                    let above = locked(&self.volume).upgrade();
-                    if let Some(volume) = above {
+                    if let Some(volume) = self.volume() {
                         self.spawn(Box::pin(async move { volume.reopen().await }));
                     }
                     observe::refresh();

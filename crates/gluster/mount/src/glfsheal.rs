@@ -207,7 +207,7 @@ fn volfile(source: Source<'_>, name: &str) -> Result<String, Failure> {
         _ => unreachable(why),
     })?;
     stream.set_read_timeout(Some(IO_TIMEOUT)).map_err(unreachable)?;
-    let mut fetch = |key: &str| fetch_volfile(&mut stream, "glusterd", key);
+    let mut fetch = |key: &str| fetch_volfile(&mut stream, "glusterd", key).map(|reply| reply.text);
     // Prefer the self-heal daemon's volfile: it has nothing above the replica sets, so it works for sharded
     // volumes too.
     fetch(&format!("shd/{name}")).or_else(|_| fetch(name)).map_err(|why| match why.kind() {

@@ -4,14 +4,13 @@
 mod healer;
 
 use std::ffi::OsString;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::{Arc, Mutex};
 
 use clap::{CommandFactory, Parser};
-use gluster_client::Volume;
+use gluster_format::volfile::Volume as Translator;
 use gluster_rpc::{Listener, Server};
-use jiff::Timestamp;
 use signal_hook::consts::{SIGTERM, SIGUSR1};
 use signal_hook::iterator::Signals;
 use uuid::Uuid;
@@ -19,11 +18,9 @@ use uuid::Uuid;
 use crate::connections::BrickConnections;
 use crate::error::DaemonError;
 use crate::management::{Server as Glusterd, watch};
+use crate::statedump;
 use crate::sync::locked;
 use crate::volfile::{self, Findings, Overrides, Volfile};
-
-/// The directory in which upstream's programs write statedumps.
-const STATEDUMP_DIR: &str = "/var/run/gluster";
 
 /// Run the self-heal daemon of a volume
 ///
@@ -64,6 +61,7 @@ pub fn command_line() -> clap::Command {
 
 pub fn glustershd(args: Vec<OsString>) -> ExitCode {
     capabilities::restrict(capabilities::Daemon::GlusterClient);
+    crate::use_upstream_process_name();
     let arguments = match Arguments::try_parse_from(std::iter::once("glustershd".into()).chain(args)) {
         Ok(arguments) => arguments,
         Err(error) => {
@@ -101,6 +99,7 @@ fn serve(arguments: &Arguments) -> Result<(), DaemonError> {
     let _ = connections.retry.set(healer::RECONNECT_DELAY);
     let volfile = Volfile::read(&text, &Overrides::default())?;
     let volume = volfile.build(&connections)?.0;
+    let translators: Mutex<Vec<Translator>> = Mutex::new(volfile.translators().to_vec());
     let refusal: Arc<Mutex<Findings>> = Arc::default();
     let mut listeners = Vec::new();
     if let Some(path) = &arguments.socket_file {
@@ -133,10 +132,9 @@ fn serve(arguments: &Arguments) -> Result<(), DaemonError> {
                     observe::stop();
                     std::process::exit(0);
                 }
-                let now = rpc_server.service.volume();
-                if let Err(why) = write_statedump(&now, Path::new(STATEDUMP_DIR)) {
-                    tracing::warn!("cannot write a statedump to {STATEDUMP_DIR}: {why}");
-                }
+                let states =
+                    statedump::states(&locked(&translators), &rpc_server.service.volume(), &connections);
+                statedump::write(std::process::id(), &states);
             }
         });
         scope.spawn(|| {
@@ -148,23 +146,16 @@ fn serve(arguments: &Arguments) -> Result<(), DaemonError> {
                 *locked(&refusal) = read.as_ref().err().cloned().unwrap_or_default();
                 // If the new volfile is unusable, disconnect, so that nothing is healed under outdated
                 // settings.
-                let (now, bricks) =
-                    read.inspect_err(|_| connections.disconnect_all_except(&[]))?.build(&connections)?;
+                let volfile: Volfile = read.inspect_err(|_| connections.disconnect_all_except(&[]))?;
+                let (now, bricks) = volfile.build(&connections)?;
+                *locked(&translators) = volfile.translators().to_vec();
                 rpc_server.service.change_volume(now);
                 connections.disconnect_all_except(&bricks);
                 Ok(())
             };
-            watch(&[server.0.to_owned()], (server.1, None), name, text, changed);
+            watch(&[server.0.to_owned()], (server.1, None), false, name, text, changed);
         });
         rpc_server.service.run(&*connections);
     });
     Ok(())
-}
-
-fn write_statedump(volume: &Volume, directory: &Path) -> std::io::Result<()> {
-    let now = Timestamp::now();
-    let time = now.strftime("%F %T.%6f +0000");
-    let text = format!("DUMP-START-TIME: {time}\n\n{}DUMP-END-TIME: {time}\n", volume.statedump());
-    let name = format!("glusterdump.{}.dump.{}", std::process::id(), now.as_second());
-    std::fs::write(directory.join(name), text)
 }

@@ -2,7 +2,9 @@
 
 mod attributes;
 mod files;
+mod gfid_access;
 mod hold;
+mod introspection;
 mod listing;
 mod locks;
 mod pages;
@@ -25,11 +27,13 @@ use fuse::{Answer, Call, Errno, Operation, Request, Server};
 use gluster_client::{DirStream, FileSystem, Handle, Inode};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
+use gluster_format::volfile::Volume as Translator;
 use supervisor::mount::Traffic;
 
 use crate::connections::BrickConnections;
 use crate::handover::HandoverStore;
 use crate::kernel_cache::{KernelCache, PendingReply};
+use crate::meta;
 use crate::nodes::{HandleTable, Nodes};
 use crate::pruning::Pruning;
 use crate::sync::locked;
@@ -60,6 +64,8 @@ pub struct Options {
     pub has_capabilities: bool,
     /// `enable-ino32`: inode numbers are folded to 32 bits.
     pub has_32_bit_inodes: bool,
+    /// `aux-gfid-mount`: the root has the directory `.gfid`.
+    pub has_gfid_directory: bool,
     /// `direct-io-mode`: reads and writes bypass the page cache.
     pub direct_io: bool,
     /// `lru-limit`: the number of unused inodes that the kernel may cache; 0 for no limit.
@@ -106,6 +112,8 @@ pub struct Handler {
     /// file's size at its last read if known.
     unleased_pages: Mutex<rustc_hash::FxHashMap<u64, Option<u64>>>,
     options: Options,
+    /// The translators of the current volfile, for `.meta` and statedumps.
+    translators: Mutex<Vec<Translator>>,
     groups: Mutex<HashMap<u32, (Instant, Vec<u32>)>>,
 }
 
@@ -152,6 +160,7 @@ impl Handler {
             can_map_uncached: server.negotiated().flags.contains(InitFlags::DIRECT_IO_ALLOW_MMAP),
             unleased_pages: Mutex::default(),
             options,
+            translators: Mutex::default(),
             groups: Mutex::default(),
         })
     }
@@ -222,6 +231,14 @@ impl Handler {
         if self.is_refused_by_hold(&request) {
             return call.answer(Err(Errno::IO));
         }
+        if self.is_gfid_access(&request) {
+            let outcome: Outcome = Box::pin(self.answer_gfid_access(&request)).await;
+            return call.answer(outcome);
+        }
+        if meta::NODES.contains(&request.node) && !matches!(request.operation, Operation::BatchForget(_)) {
+            let outcome: Outcome = self.answer_meta(&request);
+            return call.answer(outcome);
+        }
         let (serving, pending) = (self.serving.read().await, PendingReply::new());
         let mut outcome = match request.operation {
             Operation::Read(&read) => return self.read(call, &read, &pending).await,
@@ -237,7 +254,10 @@ impl Handler {
             outcome = Err(Errno::STALE);
         }
         self.check_pages(&pending, &request, &mut outcome).await;
-        let outcome = self.with_timeouts(&pending, &request, outcome);
+        let outcome = match introspection::meta_directory(&request) {
+            Some(directory) if outcome.is_err() => Ok(directory),
+            _ => self.with_timeouts(&pending, &request, outcome),
+        };
         call.answer(outcome);
     }
 

@@ -1,5 +1,5 @@
-//! The programs that run the GlusterFS client on real sockets: `mount.glusterfs`, `glustershd`, `glfsheal`,
-//! `gluster-rebalance`, `quotad`, `gluster-quota` and `mount-health`.
+//! The programs that run the GlusterFS client on real sockets: `mount.glusterfs`, `glusterfs`, `glustershd`,
+//! `glfsheal`, `gluster-rebalance`, `quotad`, `gluster-quota` and `mount-health`.
 //!
 //! mount(8) runs `mount.glusterfs`, which parses the options (`options`), starts the daemon (`start`) and
 //! exits once the volume is mounted. The daemon is a supervisor and a replaceable `worker`, which stores its
@@ -12,6 +12,7 @@
 mod connections;
 mod error;
 mod glfsheal;
+mod glusterfs;
 mod glustershd;
 mod handler;
 mod handover;
@@ -19,6 +20,7 @@ mod health;
 mod identity;
 mod kernel_cache;
 mod management;
+mod meta;
 mod nodes;
 mod options;
 mod portmap;
@@ -29,12 +31,15 @@ mod reactor;
 mod rebalance;
 mod requests;
 mod start;
+mod statedump;
 mod sync;
 mod tcp;
 mod volfile;
+mod volfile_servers;
 mod worker;
 
 pub use glfsheal::{command_line as glfsheal_command_line, glfsheal};
+pub use glusterfs::{command_line as glusterfs_command_line, glusterfs};
 pub use glustershd::{command_line as glustershd_command_line, glustershd};
 pub use health::{command_line as mount_health_command_line, mount_health};
 pub use options::command_line;
@@ -42,3 +47,9 @@ pub use quota::{command_line as quota_command_line, quota};
 pub use quotad::{command_line as quotad_command_line, quotad};
 pub use rebalance::{command_line as rebalance_command_line, rebalance};
 pub use start::mount;
+
+/// Names this process `glusterfs`, so that `pgrep` and `killall` find it as they find upstream's.
+fn use_upstream_process_name() {
+    // The name is only cosmetic.
+    let _ = rustix::thread::set_name(c"glusterfs");
+}

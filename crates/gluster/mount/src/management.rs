@@ -13,6 +13,7 @@ use gluster_rpc::client::{call, protocol_error, receive};
 use mount_options::glusterfs::Family;
 
 use crate::tcp::{IO_TIMEOUT, MANAGEMENT_TLS_ADVICE, connect_glusterd, with_tls_advice};
+use crate::volfile_servers::{Address, VolfileServers};
 
 /// `glusterd`'s TCP port.
 pub const PORT: u16 = 24007;
@@ -25,6 +26,16 @@ const REFETCH_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The delay between attempts to reach a volfile server.
 const RETRY: Duration = Duration::from_secs(1);
+
+/// The key under which `glusterd` lists the other servers of its pool.
+const PEERS_KEY: &str = "cluster.brick-vol-servers";
+
+/// The reply to GETSPEC.
+pub struct Specification {
+    /// The volfile.
+    pub text: String,
+    peers: String,
+}
 
 /// A connection to `glusterd`, on which it serves volfiles and announces their changes.
 pub struct Server {
@@ -46,6 +57,10 @@ impl Server {
     /// # Errors
     /// If `glusterd` does not reply, or refuses.
     pub fn volfile(&mut self, volume: &str) -> io::Result<String> {
+        self.specification(volume).map(|specification| specification.text)
+    }
+
+    fn specification(&mut self, volume: &str) -> io::Result<Specification> {
         with_tls_advice(&mut self.stream, MANAGEMENT_TLS_ADVICE, |stream| {
             fetch_volfile(stream, &self.host, volume)
         })
@@ -77,7 +92,7 @@ pub fn fetch_volfile(
     stream: &mut (impl io::Read + io::Write),
     host: &str,
     volume: &str,
-) -> io::Result<String> {
+) -> io::Result<Specification> {
     let versions = Dict::from_iter([
         (&b"min-op-version"[..], Value::Int(OP_VERSIONS.0)),
         (&b"max-op-version"[..], Value::Int(OP_VERSIONS.1)),
@@ -95,22 +110,29 @@ pub fn fetch_volfile(
             format!("{host} has no volume `{volume}`, or refuses to send its volfile: {why}"),
         ));
     }
-    Ok(conf::decode(&reply.spec))
+    let xdata: Dict<'_> = Dict::deserialize(&reply.xdata).unwrap_or_default();
+    let peers: String = String::from_utf8_lossy(xdata.text(PEERS_KEY).unwrap_or_default()).into_owned();
+    Ok(Specification { text: conf::decode(&reply.spec), peers })
 }
 
 /// Watches a volume's volfile, and calls `changed` whenever it differs from the last one, initially `text`.
-/// Fails over between `servers`, and does not return.
+/// Fails over between `servers` and, if `uses_peers`, the other servers of their pool. Does not return.
 pub fn watch<E: Error>(
     servers: &[String],
     (port, family): (u16, Option<Family>),
+    uses_peers: bool,
     volume: &str,
     mut text: String,
     changed: impl Fn(&str) -> Result<(), E>,
 ) {
-    let mut watch_server = |server: &str| -> io::Result<()> {
-        let mut server = Server::connect(server, port, family)?;
+    let mut servers: VolfileServers = VolfileServers::new(servers, port);
+    let mut watch_server = |servers: &mut VolfileServers, address: &Address| -> io::Result<()> {
+        let mut server = Server::connect(&address.0, address.1, family)?;
         loop {
-            let now = server.volfile(volume)?;
+            let Specification { text: now, peers } = server.specification(volume)?;
+            if uses_peers {
+                servers.learn(address, &peers);
+            }
             if now != text {
                 match changed(&now) {
                     Ok(()) => tracing::info!("{volume} has changed"),
@@ -121,12 +143,13 @@ pub fn watch<E: Error>(
             server.wait()?;
         }
     };
-    let mut reported: HashMap<&str, String> = HashMap::new();
-    for server in servers.iter().cycle() {
-        match watch_server(server) {
+    let mut reported: HashMap<String, String> = HashMap::new();
+    while let Some(address) = servers.next() {
+        let server: &str = &address.0;
+        match watch_server(&mut servers, &address) {
             // Unlike a server that is down, a refusal does not end without the administrator.
             Err(why) if why.kind() == io::ErrorKind::PermissionDenied => {
-                if reported.insert(server, why.to_string()) != Some(why.to_string()) {
+                if reported.insert(server.to_owned(), why.to_string()) != Some(why.to_string()) {
                     tracing::warn!("cannot follow the volfile on {server}: {why}");
                 }
             }

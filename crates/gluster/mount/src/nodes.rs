@@ -10,6 +10,7 @@ use rustc_hash::FxHashMap;
 use supervisor::{Slot, Table};
 use uuid::Uuid;
 
+use crate::meta;
 use crate::pruning::Pruning;
 use crate::sync::locked;
 
@@ -76,6 +77,9 @@ impl Mirrored<Inode, 4> {
             return ROOT_ID;
         }
         let mut node = inode_number(gfid);
+        if meta::NODES.contains(&node) {
+            node = !node;
+        }
         // Probe linearly: two gfids may have the same inode number, and 0 is not a valid ID.
         while node == 0 || self.gfid(node).is_some_and(|other| other != *gfid) {
             node = node.wrapping_add(1);

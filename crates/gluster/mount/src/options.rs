@@ -23,7 +23,7 @@ pub fn command_line() -> clap::Command {
         .long_about(
             "Mount a GlusterFS volume. mount(8) calls this helper for `mount -t glusterfs`.\n\n\
              If the daemon dies it is restarted under the mount, and open files and locks survive. On SIGTERM it \
-             unmounts the volume unless it is in use.",
+             unmounts the volume unless it is in use. On SIGUSR1 it writes a statedump to /var/run/gluster.",
         )
 }
 
@@ -102,6 +102,7 @@ impl MountRequest {
                 has_labels: false,
                 has_capabilities: false,
                 has_32_bit_inodes: false,
+                has_gfid_directory: false,
                 direct_io: false,
                 inodes_max: 64 << 10,
             },
@@ -152,6 +153,7 @@ impl MountRequest {
             Setting::CongestionThreshold(count) => self.congestion_threshold = Some(count),
             Setting::DirectIo(is_on) => self.options.direct_io = is_on,
             Setting::EntryTimeout(time) => self.options.entry_timeout = time,
+            Setting::GfidDirectory => self.options.has_gfid_directory = true,
             Setting::GroupTimeout(time) => self.options.gid_timeout = time,
             Setting::Ino32 => self.options.has_32_bit_inodes = true,
             Setting::InodesMax(count) => self.options.inodes_max = count,

@@ -52,6 +52,7 @@ pub fn command_line() -> clap::Command {
 
 pub fn quotad(args: Vec<OsString>) -> ExitCode {
     capabilities::restrict(capabilities::Daemon::GlusterClient);
+    crate::use_upstream_process_name();
     let arguments = Arguments::parse_from(std::iter::once("quotad".into()).chain(args));
     match serve(&arguments) {
         Ok(()) => ExitCode::SUCCESS,

@@ -64,6 +64,7 @@ pub fn command_line() -> clap::Command {
 
 pub fn rebalance(args: Vec<OsString>) -> ExitCode {
     capabilities::restrict(capabilities::Daemon::GlusterClient);
+    crate::use_upstream_process_name();
     let arguments = Arguments::parse_from(std::iter::once("gluster-rebalance".into()).chain(args));
     if let Err(why) = logging::Log::new("gluster-rebalance").file(arguments.log_file.as_deref()).start() {
         eprintln!("gluster-rebalance: {why}");

@@ -10,10 +10,11 @@ use std::process::ExitCode;
 use block::mountinfo::{self, Mount};
 use rustix::io::Errno;
 use rustix::ioctl::{NoArg, ioctl};
+use rustix::process::Signal;
 use supervisor::mount::{
     FAILED, USAGE_ERROR, daemon_command, exit_code, launch, notify_helper, start_failure,
 };
-use supervisor::supervise;
+use supervisor::supervise_forwarding;
 
 use crate::handler::UPGRADE;
 use crate::options::{MountRequest, command_line};
@@ -30,7 +31,7 @@ const DAEMON: &str = "--daemon";
 const WORKER: &str = "--worker";
 
 /// A failure to mount: the exit status for mount(8), and the message.
-type Failure = (u8, String);
+pub type Failure = (u8, String);
 
 /// The entry point of `mount.glusterfs`, and of the daemon processes that it starts.
 pub fn mount(args: Vec<OsString>) -> ExitCode {
@@ -71,14 +72,14 @@ fn run(words: &[String]) -> Result<ExitCode, Failure> {
             if let Some(mistake) = request.mistakes.first() {
                 return Err(usage(mistake));
             }
-            start(&request, words).map_err(|(status, why)| (status, format!("{}: {why}", request.source)))?;
+            start(&request, &[PROGRAM, DAEMON], words)?;
         }
     }
     Ok(ExitCode::SUCCESS)
 }
 
 /// Runs the supervisor, which keeps the FUSE connection open and restarts the worker.
-fn run_supervisor(request: &MountRequest, base: &Path, words: &[String]) -> Result<ExitCode, Failure> {
+pub fn run_supervisor(request: &MountRequest, base: &Path, words: &[String]) -> Result<ExitCode, Failure> {
     // Lowering the score needs a capability that the daemon does not keep. Workers inherit it.
     let scored = request.oom_score.map(|score| std::fs::write("/proc/self/oom_score_adj", score.to_string()));
     capabilities::restrict(capabilities::Daemon::GlusterMount);
@@ -91,7 +92,9 @@ fn run_supervisor(request: &MountRequest, base: &Path, words: &[String]) -> Resu
     std::env::set_current_dir("/").map_err(start_failure)?;
     let mut arguments = vec![PROGRAM.into(), WORKER.into(), base.into()];
     arguments.extend(words.iter().map(OsString::from));
-    Ok(exit_code(supervise(&program, &arguments, &|_| supervisor::StuckPolicy::Restart)))
+    Ok(exit_code(supervise_forwarding(&program, &arguments, &[Signal::USR1], &|_| {
+        supervisor::StuckPolicy::Restart
+    })))
 }
 
 /// Why `--upgrade` cannot replace a mount's daemon. The caller adds the mount point to the message.
@@ -124,15 +127,20 @@ fn upgrade(directory: &Path) -> Result<(), UpgradeError> {
     })
 }
 
-/// Starts the FUSE daemon for a GlusterFS mount, and waits until it has mounted the volume.
-fn start(request: &MountRequest, words: &[String]) -> Result<(), Failure> {
+/// Starts the supervisor with the arguments `daemon` and `words`, and waits until the volume is mounted.
+pub fn start(request: &MountRequest, daemon: &[&str], words: &[String]) -> Result<(), Failure> {
+    let started = check_and_launch(request, daemon, words);
+    started.map_err(|(status, why)| (status, format!("{}: {why}", request.source)))
+}
+
+fn check_and_launch(request: &MountRequest, daemon: &[&str], words: &[String]) -> Result<(), Failure> {
     match std::fs::metadata(&request.directory) {
         Ok(found) if found.is_dir() => {}
         Ok(_) => return Err((FAILED, format!("{} is not a directory", request.directory.display()))),
         Err(why) => return Err((FAILED, format!("{}: {why}", request.directory.display()))),
     }
-    if is_mounted(&request.directory) {
-        // This is upstream's message, which `mount -a` and systemd units rely on.
+    if daemon.first() == Some(&PROGRAM) && is_mounted(&request.directory) {
+        // This is upstream's message, which `mount -a` and systemd units rely on. Its `glusterfs` stacks mounts.
         let place = request.directory.display();
         return Err((FAILED, format!("according to mtab, GlusterFS is already mounted on {place}")));
     }
@@ -140,7 +148,7 @@ fn start(request: &MountRequest, words: &[String]) -> Result<(), Failure> {
         return Ok(());
     }
     let mut command = daemon_command(&request.directory).map_err(start_failure)?;
-    command.args([PROGRAM, DAEMON]).args(words);
+    command.args(daemon).args(words);
     launch(command, |_| ())
 }
 

@@ -110,6 +110,7 @@ impl From<client::Unsupported> for Findings {
 
 /// A parsed volfile whose translator graph this client supports.
 pub struct Volfile {
+    translators: Vec<Translator>,
     graph: Graph,
     findings: Findings,
     times: TimestampMode,
@@ -148,7 +149,11 @@ impl Volfile {
         };
         let is_read_only: bool =
             of_kind("features/read-only").any(|node| node.flag("read-only") == Some(true));
-        Ok(Self { graph, findings, times, is_read_only })
+        Ok(Self { translators, graph, findings, times, is_read_only })
+    }
+
+    pub fn translators(&self) -> &[Translator] {
+        &self.translators
     }
 
     pub const fn graph(&self) -> &Graph {

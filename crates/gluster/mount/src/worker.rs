@@ -13,7 +13,7 @@ use gluster_client::{FileSystem, Inode, Spawner};
 use gluster_format::rpc::Caller;
 use mount_options::Mistake;
 use observe::condition;
-use signal_hook::consts::{SIGINT, SIGTERM};
+use signal_hook::consts::{SIGINT, SIGTERM, SIGUSR1};
 use signal_hook::iterator::Signals;
 use supervisor::mount::{READY, notify_helper};
 
@@ -25,6 +25,7 @@ use crate::identity::MOUNT_ID;
 use crate::management::Server as Glusterd;
 use crate::options::MountRequest;
 use crate::portmap::BRICK_PORTS;
+use crate::statedump;
 use crate::volfile::{self, Volfile};
 use attach::attach;
 use follower::VolfileFollower;
@@ -35,7 +36,7 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Mounts the volume or takes it over from a predecessor, and serves it until it is unmounted.
 pub fn serve(request: &MountRequest) -> Result<(), DaemonError> {
-    let signals = Signals::new([SIGINT, SIGTERM]).map_err(DaemonError::Signals)?;
+    let signals = Signals::new([SIGINT, SIGTERM, SIGUSR1]).map_err(DaemonError::Signals)?;
     let mut store = HandoverStore::open().map_err(DaemonError::Supervisor)?;
     let _ = MOUNT_ID.set(store.mount_id().map_err(DaemonError::Supervisor)?);
     let _ = BRICK_PORTS.set(store.table("ports").map_err(DaemonError::Supervisor)?.into());
@@ -46,6 +47,7 @@ pub fn serve(request: &MountRequest) -> Result<(), DaemonError> {
     store.save_volfile(&text).map_err(DaemonError::Supervisor)?;
     let held_text: Option<String> = store.held_volfile().map_err(DaemonError::Supervisor)?;
     let connections = BrickConnections::new(&request.volume).map_err(DaemonError::Threads)?;
+    connections.keep_volume();
     connections.set_timestamp_mode(volfile.times());
     // A lease covers one brick's copy of a file, and a fragment is not a copy.
     if request.cache_bytes > 0 && !volfile.graph().is_dispersed() {
@@ -71,6 +73,7 @@ pub fn serve(request: &MountRequest) -> Result<(), DaemonError> {
     } else {
         store.save_session(&server).map_err(DaemonError::Supervisor)?;
     }
+    handler.set_translators(volfile.translators());
     handler.set_findings(volfile.findings().clone());
     let follower = VolfileFollower::new(request, &volfile, &handler, &connections, &store, spawner);
     // Stay on hold unless this version can serve the newer volfile. The reasons appear in the status report.
@@ -86,8 +89,8 @@ pub fn serve(request: &MountRequest) -> Result<(), DaemonError> {
     if !request.servers.is_empty() {
         std::thread::spawn(move || follower.follow(held_text.unwrap_or(text)));
     }
-    let directory = request.directory.clone();
-    std::thread::spawn(move || unmount_on_signal(signals, &directory, &store));
+    let (directory, observed) = (request.directory.clone(), Arc::clone(&handler));
+    std::thread::spawn(move || handle_signals(signals, &directory, &store, &observed));
     let served = crate::requests::serve(server, Arc::clone(&handler), background, &connections.reactor)
         .map_err(DaemonError::Fuse);
     drop(registration);
@@ -175,9 +178,15 @@ fn root(volume: &FileSystem, subdirectory: &str) -> Result<Arc<Inode>, RootError
     if inode.is_directory() { Ok(inode) } else { Err(RootError::NotADirectory(subdirectory.to_owned())) }
 }
 
-/// Unmounts the volume on SIGTERM or SIGINT, which ends this process. A mount that is in use keeps running.
-fn unmount_on_signal(mut signals: Signals, directory: &Path, store: &HandoverStore) {
-    for _ in signals.forever() {
+/// Writes a statedump on SIGUSR1. Unmounts the volume on SIGTERM or SIGINT, which ends this process; a mount
+/// that is in use keeps running.
+fn handle_signals(mut signals: Signals, directory: &Path, store: &HandoverStore, handler: &Handler) {
+    for signal in signals.forever() {
+        if signal == SIGUSR1 {
+            // The supervisor's process ID is the one that lasts as long as the mount.
+            statedump::write(std::os::unix::process::parent_id(), &handler.translator_states());
+            continue;
+        }
         let directory = directory.canonicalize().unwrap_or_else(|_| directory.to_owned());
         if let Err(why) = fuse::unmount(&directory) {
             if let Err(why) = store.stay() {

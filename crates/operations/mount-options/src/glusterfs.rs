@@ -29,6 +29,8 @@ pub enum Setting {
     DirectIo(bool),
     /// `entry-timeout=`: how long names are cached without a lease.
     EntryTimeout(Duration),
+    /// `aux-gfid-mount`: offer the directory `.gfid`.
+    GfidDirectory,
     /// `gid-timeout=`: how long a process's groups are cached.
     GroupTimeout(Duration),
     /// `enable-ino32`: report 32-bit inode numbers.

@@ -145,6 +145,11 @@ impl<S> Table<S> {
         self.row(name).map(Row::support).or_else(|| generic::support(name))
     }
 
+    /// Whether the mount option `name` can be written with a value.
+    pub fn takes_value(&self, name: &str) -> bool {
+        self.row(name).is_some_and(|row| row.syntax.contains('='))
+    }
+
     /// Parses a comma-separated list of options into their effects, in order. Options that need no effect are
     /// left out.
     pub fn read<'a>(&'a self, list: &'a str) -> impl Iterator<Item = Result<Effect<S>, Mistake>> + 'a {

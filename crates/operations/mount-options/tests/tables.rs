@@ -76,7 +76,6 @@ fn unsupported_options_are_refused_by_name() {
     let message = |mistake: Mistake| mistake.to_string();
     for option in [
         "worm",
-        "aux-gfid-mount",
         "transport=rdma",
         "fuse-mountopts=max_read=4096",
         "xlator-option=*replicate*.consistent-io=on",

@@ -19,7 +19,7 @@ use std::time::Duration;
 use rustix::net::sockopt::{self, Timeout};
 
 use message::{Kind, Message};
-pub use supervise::{StuckPolicy, SupervisorError, WorkerExit, supervise};
+pub use supervise::{StuckPolicy, SupervisorError, WorkerExit, supervise, supervise_forwarding};
 pub use table::{Slot, Table};
 
 /// The environment variable that holds the number of the worker's socket to the supervisor.

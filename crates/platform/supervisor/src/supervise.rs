@@ -111,7 +111,20 @@ pub fn supervise(
     arguments: &[OsString],
     stuck: &dyn Fn(&[&str]) -> StuckPolicy,
 ) -> Result<WorkerExit, SupervisorError> {
-    let mut signals = Signals::new()?;
+    supervise_forwarding(program, arguments, &[], stuck)
+}
+
+/// Like [`supervise`], but also forwards the signals `forwarded`, which do not ask the worker to stop.
+///
+/// # Errors
+/// If the worker cannot be started or keeps crashing.
+pub fn supervise_forwarding(
+    program: &Path,
+    arguments: &[OsString],
+    forwarded: &[Signal],
+    stuck: &dyn Fn(&[&str]) -> StuckPolicy,
+) -> Result<WorkerExit, SupervisorError> {
+    let mut signals = Signals::new(forwarded)?;
     let mut store = Store::new();
     let mut deaths = 0;
     let mut unreaped = Vec::new();
@@ -283,21 +296,25 @@ fn renumber(fd: OwnedFd) -> OwnedFd {
     if is_block { fd } else { fuse::raise_descriptor(fd) }
 }
 
-/// Receives SIGTERM and SIGINT through sockets that can be polled.
+/// The signals that ask the worker to stop.
+const STOP_SIGNALS: [Signal; 2] = [Signal::TERM, Signal::INT];
+
+/// Receives the signals for the worker through sockets that can be polled.
 struct Signals {
-    sockets: [(Signal, UnixStream); 2],
+    sockets: Vec<(Signal, UnixStream)>,
     stop_requested: bool,
 }
 
 impl Signals {
-    fn new() -> io::Result<Self> {
+    fn new(forwarded: &[Signal]) -> io::Result<Self> {
         let of = |signal: Signal| -> io::Result<(Signal, UnixStream)> {
             let (end, other) = UnixStream::pair()?;
             end.set_nonblocking(true)?;
             signal_hook::low_level::pipe::register(signal.as_raw(), other)?;
             Ok((signal, end))
         };
-        Ok(Self { sockets: [of(Signal::TERM)?, of(Signal::INT)?], stop_requested: false })
+        let sockets = STOP_SIGNALS.iter().chain(forwarded).copied().map(of).collect::<io::Result<_>>()?;
+        Ok(Self { sockets, stop_requested: false })
     }
 
     fn poll_fds(&self) -> impl Iterator<Item = PollFd<'_>> {
@@ -314,7 +331,7 @@ impl Signals {
                 Err(e) => return Err(e),
             }
         }
-        self.stop_requested |= !taken.is_empty();
+        self.stop_requested |= taken.iter().any(|signal| STOP_SIGNALS.contains(signal));
         Ok(taken)
     }
 
@@ -323,7 +340,7 @@ impl Signals {
         let timeout = Timespec { tv_sec: delay.as_secs() as i64, tv_nsec: i64::from(delay.subsec_nanos()) };
         let mut fds: Vec<_> = self.poll_fds().collect();
         rustix::io::retry_on_intr(|| rustix::event::poll(&mut fds, Some(&timeout)))?;
-        self.take_pending().map(|taken| !taken.is_empty())
+        self.take_pending().map(|_| self.stop_requested)
     }
 }
 

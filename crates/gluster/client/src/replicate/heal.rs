@@ -116,6 +116,11 @@ impl SelfHeal {
         }
     }
 
+    /// Whether entry self-heal keeps renamed inodes (`use-anonymous-inode`).
+    pub const fn uses_anonymous_inodes(&self) -> bool {
+        self.anonymous_dir.is_some()
+    }
+
     /// Whether `domain` is the lock domain in which this replica set's healers exclude each other.
     pub fn is_heal_domain(&self, domain: &str) -> bool {
         self.domain == domain

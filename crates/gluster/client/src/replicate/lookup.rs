@@ -37,8 +37,9 @@ pub(crate) struct LookupResult {
     pub rename: Option<Vec<u8>>,
     /// For the root directory, the volume's commit hash.
     pub commit: Option<u32>,
-    /// This subvolume is the directory's MDS: its owner, mode and xattrs are authoritative.
-    pub is_mds: bool,
+    /// Present if this subvolume is the directory's MDS, whose owner, mode and xattrs are authoritative. It
+    /// counts the changes of xattrs that another subvolume has missed.
+    pub missed_xattr_changes: Option<i32>,
     /// The `linkto` xattr: the subvolume with the data if this is a link file, or the destination if the file
     /// is being migrated.
     pub link_to: Option<String>,
@@ -367,7 +368,7 @@ impl Replicate {
             range: bytes(LAYOUT).and_then(HashRange::decode),
             commit: reply.xdata.text(VOLUME_COMMIT).and_then(|text| str::from_utf8(text).ok()?.parse().ok()),
             rename: bytes(RENAME).map(<[u8]>::to_vec),
-            is_mds: bytes(MDS).is_some(),
+            missed_xattr_changes: bytes(MDS).map(|count| count.try_into().map_or(0, i32::from_be_bytes)),
             link_to: reply.xdata.text(LINK).map(|name| String::from_utf8_lossy(name).into_owned()),
         })
     }

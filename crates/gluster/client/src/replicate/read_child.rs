@@ -9,6 +9,7 @@ use gluster_format::volfile::Volume;
 use super::{Readable, Replicate, TransactionType};
 use crate::brick_set::BrickSet;
 use crate::inode::Inode;
+use crate::state::TranslatorState;
 use crate::transport::Transport;
 
 /// The values of `read-hash-mode`: the policy that chooses the replica to read from.
@@ -145,6 +146,24 @@ impl Replicate {
             members,
             members.iter().filter(|replica| self.transport.is_local(self.bricks[*replica].number)).collect(),
         )
+    }
+
+    /// Adds the read policy to the replica set's state.
+    pub(super) fn describe_read_policy(&self, state: &mut TranslatorState) {
+        let policy: &ReadPolicy = &self.read_policy;
+        let is_local =
+            |replica: &usize| policy.prefers_local && self.transport.is_local(self.bricks[*replica].number);
+        let preferred: Option<usize> = policy.preferred.or_else(|| self.data_bricks().iter().find(is_local));
+        state.add("read_child", preferred.map_or(-1, |replica| replica as isize));
+        let mode: u8 = match policy.mode {
+            ReadHashMode::First => 0,
+            ReadHashMode::Hash(salt) if salt == Gfid::default() => 1,
+            ReadHashMode::Hash(_) => 2,
+            ReadHashMode::FewestReads => 3,
+            ReadHashMode::LowestLatency => 4,
+            ReadHashMode::LatencyTimesReads => 5,
+        };
+        state.add("read-hash-mode", mode);
     }
 
     /// Picks the brick to read from among `candidates`, by the volume's read policy.

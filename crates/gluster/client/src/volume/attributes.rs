@@ -3,10 +3,12 @@
 use std::sync::Arc;
 
 use futures_util::future::join_all;
+use gluster_format::ROOT;
 use gluster_format::fop::{Attributes, FSetAttr, FStat, PrePost, Reply, Request, SetAttr, Stat};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
+use super::layouts::ownership;
 use super::migration::PHASE_ONE_BITS;
 use super::{CTIME, DataChange, Volume, as_directory, merge};
 use crate::Errno;
@@ -65,10 +67,14 @@ impl Volume {
         act: impl AsyncFn(usize) -> Result<Iatt, Errno>,
     ) -> Result<Iatt, Errno> {
         if inode.is_directory() {
-            return Self::merge_directory_attributes(
-                inode,
-                join_all((0..self.subvolumes.len()).map(|at| act(at))).await,
-            );
+            let results: Vec<Result<Iatt, Errno>> =
+                join_all((0..self.subvolumes.len()).map(|at| act(at))).await;
+            let mut owners = results.iter().flatten().map(ownership);
+            if inode.gfid == ROOT && owners.next().is_some_and(|first| owners.any(|other| other != first)) {
+                // A lookup heals the copies, and the kernel never looks the root up. The next call tries again.
+                let _ = Box::pin(self.resolve(ROOT)).await;
+            }
+            return Self::merge_directory_attributes(inode, results);
         }
         let act = async |at| act(at).await.map(|found| (found.clone(), Some(found)));
         self.on_cached_subvolume(inode, act).await

@@ -60,6 +60,7 @@ impl Volume {
             {
                 Box::pin(self.heal_directory((parent, name), &found, &mut layout)).await.map_err(replaced)?;
             }
+            self.heal_directory_xattrs(&found, &layout).await;
             if !layout.is_complete() {
                 // Wait for a concurrent mkdir, which holds the name's lock until it has written the layout.
                 if let Loc::Name(parent, name) = place
@@ -96,7 +97,7 @@ impl Volume {
                 return Err(Errno::IO);
             }
             layout.ranges[at] = found.range;
-            if found.is_mds {
+            if found.missed_xattr_changes.is_some() {
                 layout.mds = Some(at);
             }
             match &mut merged {

@@ -8,6 +8,7 @@ use uuid::Uuid;
 use super::Volume;
 use crate::Errno;
 use crate::replicate::{CrawlStats, HealEntry};
+use crate::state::TranslatorState;
 
 /// The position of a brick in a volume.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -47,9 +48,9 @@ impl Volume {
         bricks.collect()
     }
 
-    /// The connection state of all bricks, in the format of upstream's statedumps.
-    pub fn statedump(&self) -> String {
-        (0..self.subvolumes.len()).map(|at| with_set!(self, at, |set| set.statedump()) + "\n").collect()
+    /// The state of each subvolume, for a statedump.
+    pub fn subvolume_states(&self) -> Vec<TranslatorState> {
+        (0..self.subvolumes.len()).map(|at| with_set!(self, at, |set| set.state())).collect()
     }
 
     /// Runs an index crawl of a brick, or a full crawl if `is_full`. Only one crawl may run per subvolume.

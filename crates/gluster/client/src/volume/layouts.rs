@@ -97,7 +97,10 @@ impl Volume {
 
     /// Copies the MDS's owner and mode to subvolumes that differ (`dht_dir_attr_heal`).
     pub(super) async fn heal_owner(&self, found: &[Result<LookupResult, Errno>], layout: &Layout) {
-        let Some((model, Ok(LookupResult { attributes, .. }))) = layout.mds.map(|at| (at, &found[at])) else {
+        // The root has no MDS, and a new brick's root has no hash range.
+        let is_root: bool = found.iter().flatten().any(|found| found.attributes.gfid == ROOT);
+        let source: Option<usize> = if is_root { layout.heal_source() } else { layout.mds };
+        let Some((model, Ok(LookupResult { attributes, .. }))) = source.map(|at| (at, &found[at])) else {
             return;
         };
         let differs = |own: &LookupResult| ownership(&own.attributes) != ownership(attributes);

@@ -114,12 +114,20 @@ impl Volume {
         if name != STATUS || self.replica_sets(inode).is_empty() {
             return Ok(None);
         }
+        let (mut split, mut choices): ([bool; 2], Vec<String>) = ([false; 2], Vec::new());
         for set in self.replica_sets(inode) {
-            if let Some(status) = set.split_brain_status(inode.gfid).await? {
-                return Ok(Some(status.into_bytes()));
+            if let Some((own, bricks)) = set.split_brain_status(inode.gfid).await? {
+                split = [split[0] || own[0], split[1] || own[1]];
+                choices.extend_from_slice(bricks);
             }
         }
-        Ok(Some(b"The file is not under data or metadata split-brain".to_vec()))
+        if choices.is_empty() {
+            return Ok(Some(b"The file is not under data or metadata split-brain".to_vec()));
+        }
+        let ([data, metadata], choices) = (split.map(|it| if it { "yes" } else { "no" }), choices.join(","));
+        Ok(Some(
+            format!("data-split-brain:{data}    metadata-split-brain:{metadata}    Choices:{choices}").into(),
+        ))
     }
 
     /// Whether setting the xattr `name` is a split-brain command.

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{
     Fsync, GetXattr, Lookup, MkNod, OpenDir, OpenedFd, PrePost, Release, RemoveXattr, Reply, Request,
-    SetAttr, SetXattr, Unlink, Values,
+    SetAttr, SetXattr, Unlink, Values, XattrOp,
 };
 use gluster_format::iatt::{Iatt, Times};
 use gluster_format::rpc::Caller;
@@ -229,6 +229,13 @@ impl<'a> SubvolumeInode<'a> {
         let values = Dict::from_iter([(key.as_ref(), Value::Binary(value.into()))]);
         let request = SetXattr { gfid: self.gfid, values, xdata: internal_xdata(), ..SetXattr::default() };
         self.change_metadata(Request::SetXattr(request)).await.map(drop)
+    }
+
+    /// Adds `delta` to an xattr that holds one 32-bit counter.
+    pub async fn add_to_counter(self, key: &str, delta: i32) -> Result<(), Errno> {
+        let values = Dict::from_iter([(key.as_bytes(), Value::Binary(delta.to_be_bytes().to_vec().into()))]);
+        let request = XattrOp { gfid: self.gfid, values, ..XattrOp::default() };
+        self.change_metadata(Request::XattrOp(request)).await.map(drop)
     }
 
     /// Sets the inode's `linkto` xattr to the subvolume `to`.

@@ -25,6 +25,22 @@ const GLUSTERFS_PREFIX: &str = "trusted.glusterfs.";
 const INTERNAL_PREFIXES: [&str; 5] =
     [GLUSTERFS_PREFIX, "trusted.afr.", "trusted.gfid", "trusted.pgfid.", "trusted.ec."];
 
+/// The prefix of the signatures that upstream's bricks keep for bitrot detection.
+const BITROT_PREFIX: &[u8] = b"trusted.bit-rot.";
+
+/// Setting this xattr on a directory spreads its new files over all subvolumes.
+const FIX_LAYOUT: &[u8] = b"distribute.fix.layout";
+
+/// The prefix of a virtual xattr that returns the spelling of the name that follows it. Samba uses it.
+const REAL_NAME: &[u8] = b"glusterfs.get_real_filename:";
+
+/// Commands that upstream's client takes as xattrs. Storing one would report success for nothing.
+const UNSUPPORTED_COMMANDS: [&[u8]; 3] = [
+    b"trusted.io-stats-dump",
+    b"trusted.distribute.migrate-data",
+    b"trusted.glusterfs.enforce-mandatory-lock",
+];
+
 /// A setxattr(2), or a removexattr(2) if `value` is `None`.
 #[derive(Clone, Copy)]
 struct XattrChange<'a> {
@@ -53,11 +69,17 @@ impl Volume {
         inode: &Inode,
         name: &[u8],
     ) -> Result<Vec<(Vec<u8>, Vec<u8>)>, Errno> {
+        if let Some(value) = Box::pin(self.location_xattr(inode, name)).await? {
+            return Ok(vec![(name.to_vec(), value)]);
+        }
         if is_internal(name) {
             return Err(Errno::NODATA);
         }
         if let Some(value) = self.replica_xattr(inode, name).await? {
             return Ok(vec![(name.to_vec(), value)]);
+        }
+        if name.starts_with(REAL_NAME) && inode.is_directory() {
+            return Box::pin(self.real_name(caller, inode, name)).await;
         }
         let model: Option<usize> = inode.layout().and_then(|layout| layout.heal_source());
         let ask = async |at: usize| {
@@ -71,6 +93,30 @@ impl Volume {
         let values = answer.decode::<Reply<'_, Values<'_>>>()?.0.body.values;
         let visible = values.pairs.iter().filter(|(key, _)| !is_internal(key));
         Ok(visible.filter_map(|(key, value)| Some((key.to_vec(), value.as_bytes()?.to_vec()))).collect())
+    }
+
+    /// Asks every subvolume, because names that differ in case have different hashes.
+    async fn real_name(
+        &self,
+        caller: &Caller<'_>,
+        directory: &Inode,
+        key: &[u8],
+    ) -> Result<Vec<(Vec<u8>, Vec<u8>)>, Errno> {
+        let mut error: Errno = Errno::NODATA;
+        for answer in
+            join_all((0..self.subvolumes.len()).map(|at| self.read_xattrs(caller, directory, at, key))).await
+        {
+            match answer {
+                Ok(answer) => {
+                    if let Some(name) = answer.decode::<Reply<'_, Values<'_>>>()?.0.body.values.text(key) {
+                        return Ok(vec![(key.to_vec(), name.to_vec())]);
+                    }
+                }
+                Err(Errno::NODATA | Errno::NOENT | Errno::STALE) => {}
+                Err(errno) => error = errno,
+            }
+        }
+        Err(error)
     }
 
     async fn read_xattrs(
@@ -131,8 +177,16 @@ impl Volume {
         if let Some(value) = value.filter(|_| Self::is_split_brain_command(name)) {
             return Box::pin(self.split_brain_command(inode, name, value)).await;
         }
+        if name == FIX_LAYOUT && value.is_some() {
+            return Box::pin(self.fix_layout_on_request(caller, inode)).await;
+        }
+        if UNSUPPORTED_COMMANDS.contains(&name) {
+            return Err(Errno::OPNOTSUPP);
+        }
         let is_of_distribution = name.starts_with(GLUSTERFS_PREFIX.as_bytes());
-        if is_internal(name) && (self.is_distributed() || !is_of_distribution) {
+        if name.starts_with(BITROT_PREFIX)
+            || is_internal(name) && (self.is_distributed() || !is_of_distribution)
+        {
             return Err(Errno::PERM);
         }
         let caller = &self.with_timestamp(caller, CTIME);
@@ -160,7 +214,14 @@ impl Volume {
         let others = (0..self.subvolumes.len()).filter(|at| *at != model);
         let done = join_all(others.map(|at| self.change_xattr(caller, inode, at, change.repeated(), None)));
         // A subvolume that lacks the directory gets the xattr when the directory is healed.
-        done.await.into_iter().try_for_each(|done| optional(done).map(drop))
+        let failure: Option<Errno> = (done.await.into_iter().filter_map(|done| optional(done).err()))
+            .min_by_key(|errno| *errno == Errno::NOTCONN);
+        match (failure, inode.layout().and_then(|layout| layout.mds)) {
+            (Some(Errno::NOTCONN), Some(mds)) => {
+                Box::pin(self.count_missed_xattr_change(mds, inode.gfid)).await
+            }
+            (failure, _) => failure.map_or(Ok(()), Err),
+        }
     }
 
     async fn change_movable_xattr(

@@ -1,8 +1,8 @@
 //! Establishes a connection to a brick: port lookup, TCP connect, TLS and SETVOLUME.
 
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, OnceLock};
 
 use gluster_client::Graph;
 use gluster_format::dict::{Dict, Value};
@@ -21,7 +21,15 @@ use crate::portmap::brick_port;
 use crate::sync::locked;
 use crate::tcp::{connect, connect_privileged, with_tls_advice};
 
+const VOLUME_ID_KEY: &str = "volume-id";
+
 impl BrickConnections {
+    /// Makes the bricks of any other volume than the first one refuse this client. A mount must not write to a
+    /// new volume that has got the name or the bricks of its own.
+    pub fn keep_volume(&self) {
+        self.volume_id.get_or_init(OnceLock::new);
+    }
+
     /// Connects to a brick and performs the SETVOLUME handshake.
     pub(super) fn handshake(&self, link: &BrickLink, count: u32) -> io::Result<Arc<Connection>> {
         let get = |key: &str| link.translator.get(key).unwrap_or_default();
@@ -65,6 +73,10 @@ impl BrickConnections {
         if has_files && self.leasing.get().is_some() {
             dict.set(FEATURE_KEY.as_bytes(), Value::Int(1));
         }
+        let volume_id: Option<&OnceLock<Vec<u8>>> = self.volume_id.get().filter(|_| has_files);
+        if let Some(id) = volume_id.and_then(OnceLock::get) {
+            dict.set(VOLUME_ID_KEY.as_bytes(), Value::text(id));
+        }
         let mut arguments = Vec::new();
         SetVolume { dict: dict.serialize().into() }.write(&mut arguments);
         let procedure: (u32, u32, u32) = (HANDSHAKE.0, HANDSHAKE.1, Handshake::SetVolume as u32);
@@ -79,6 +91,9 @@ impl BrickConnections {
                 io::ErrorKind::PermissionDenied,
                 format!("the brick refused this client: {why}"),
             ));
+        }
+        if let Some((kept, id)) = volume_id.zip(reply_dict.text(VOLUME_ID_KEY)) {
+            kept.get_or_init(|| id.to_vec());
         }
         link.liveness.attach(stream.socket())?;
         Connection::start(

@@ -87,12 +87,11 @@ impl Handler {
                 None => volume.truncate(caller, inode, args.size).await,
             });
         }
-        let now = || {
-            let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
-            (now.as_secs() as i64, now.subsec_nanos())
-        };
+        let now: Duration =
+            std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
+        let now: (i64, u32) = (now.as_secs() as i64, now.subsec_nanos());
         let time = |given: u32, current: u32, s: u64, nsec: u32| {
-            if is(current) { Some(now()) } else { is(given).then_some((s as i64, nsec)) }
+            if is(current) { Some(now) } else { is(given).then_some((s as i64, nsec)) }
         };
         let changes = SetAttributes {
             mode: is(FATTR_MODE).then_some(args.mode & 0o7777),

@@ -16,6 +16,9 @@ use crate::sync::locked;
 /// The entries at the first two offsets of every directory.
 const DOTS: [&str; 2] = [".", ".."];
 
+/// The inode number of an entry whose inode is not known (`FUSE_UNKNOWN_INO`).
+const UNKNOWN_INO: u64 = 0xffff_ffff;
+
 /// The extra context of a READDIRPLUS: the pending reply, and the directory's node ID and inode.
 type Plus<'a> = (&'a PendingReply, u64, &'a Inode);
 
@@ -51,7 +54,7 @@ impl Handler {
             if plus.is_some() { out.push_plus(known, entry) } else { out.push(entry) }
         };
         let mut has_room = DOTS.iter().zip(1..).skip(read.offset as usize).all(|(name, next_offset)| {
-            let (ino, kind) = (u32::MAX.into(), libc::DT_DIR.into());
+            let (ino, kind) = (UNKNOWN_INO, libc::DT_DIR.into());
             push(&Entry { ino, next_offset, kind, name: OsStr::new(name) }, &EntryOut::default())
         });
         let start = read.offset.saturating_sub(DOTS.len() as u64);
@@ -72,7 +75,10 @@ impl Handler {
                 Some(plus) => self.entry_of(caller, volume, plus, &named).await.unwrap_or_default(),
                 None => EntryOut::default(),
             };
-            let (ino, next_offset) = (self.ino(&named.attributes.gfid), DOTS.len() as u64 + position + 1);
+            // A file that was put on a brick has no gfid until its first lookup, and readdir(3) skips inode 0.
+            let ino: u64 =
+                Some(self.ino(&named.attributes.gfid)).filter(|ino| *ino != 0).unwrap_or(UNKNOWN_INO);
+            let next_offset: u64 = DOTS.len() as u64 + position + 1;
             has_room = push(
                 &Entry { ino, next_offset, kind: named.kind, name: OsStr::from_bytes(&named.name) },
                 &known,

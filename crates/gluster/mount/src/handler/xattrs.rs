@@ -20,6 +20,9 @@ const GFID_AS_TEXT: &str = "glusterfs.gfid.string";
 /// The prefix of the xattrs that hold POSIX ACLs.
 const ACL_PREFIX: &[u8] = b"system.posix_acl_";
 
+/// The prefix of the commands that choose another copy of a file, with other attributes.
+const SPLIT_BRAIN_PREFIX: &[u8] = b"replica.split-brain-";
+
 const CAPABILITY: &[u8] = b"security.capability";
 const LABEL: &[u8] = b"security.selinux";
 
@@ -83,7 +86,11 @@ impl Handler {
                 sized(names.flat_map(|name| name.into_iter().chain([0])).collect(), args.size)
             }
             Operation::Setxattr { name, value, flags, .. } => {
-                done(volume.set_xattr(caller, inode, name.as_bytes(), Some(value), flags).await)
+                let outcome = volume.set_xattr(caller, inode, name.as_bytes(), Some(value), flags).await;
+                if name.as_bytes().starts_with(SPLIT_BRAIN_PREFIX) {
+                    self.nodes.find(&inode.gfid).inspect(|node| self.kernel.invalidate_attributes(*node));
+                }
+                done(outcome)
             }
             Operation::Removexattr(name) => {
                 done(volume.set_xattr(caller, inode, name.as_bytes(), None, 0).await)

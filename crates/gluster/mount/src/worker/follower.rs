@@ -48,7 +48,7 @@ impl VolfileFollower {
     /// Watches the volfile, whose current content is `text`, and applies every change. Does not return.
     pub(super) fn follow(&self, text: String) {
         let MountRequest { servers, port, family, volume, .. } = &self.request;
-        watch(servers, (*port, *family), volume, text, |text| self.apply(text));
+        watch(servers, (*port, *family), true, volume, text, |text| self.apply(text));
     }
 
     /// Switches the mount to the volfile `text`. If this client cannot serve that volfile, the mount refuses
@@ -80,6 +80,7 @@ impl VolfileFollower {
         }
         self.connections.set_timestamp_mode(volfile.times());
         block_on(self.handler.switch_graph(&volume));
+        self.handler.set_translators(volfile.translators());
         self.connections.disconnect_all_except(&bricks);
         Ok(volfile.findings().clone())
     }

@@ -123,6 +123,9 @@ pub static TABLE: Table<Setting> = Table::new(&[
     Row::implemented("acl[=yes|no]", "Enable POSIX access control lists", |value| {
         own(Setting::Acl(switch(value)?))
     }),
+    Row::implemented("aux-gfid-mount", "Let root reach every inode as .gfid/GFID", |_| {
+        own(Setting::GfidDirectory)
+    }),
     Row::implemented("capability[=yes|no]", "Enable file capabilities; slows every write", |value| {
         own(Setting::Capabilities(switch(value)?))
     }),
@@ -174,7 +177,6 @@ pub static TABLE: Table<Setting> = Table::new(&[
     Row::no_effect("use-readdirp=yes|no", "it only chooses how the same names and attributes are fetched"),
     Row::no_effect("volfile-check", "the volfile always comes from a server or from the named file"),
     Row::no_effect("volume-id=NAME", "the source names the volume, and wins in the original too"),
-    Row::unsupported("aux-gfid-mount", Degraded, "there is no .gfid directory"),
     Row::unsupported("dump-fuse=FILE", Degraded, "FUSE traffic cannot be recorded"),
     Row::unsupported("thin-client", Degraded, "there is no client for gfproxyd"),
     Row::unsupported("worm", Unsafe, "the client cannot make files write-once"),

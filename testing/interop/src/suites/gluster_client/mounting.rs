@@ -31,6 +31,13 @@ pub const SCENARIOS: &[Scenario<GlusterContext>] = &[
     scenario("mount-subdirectory-allowed-on-ours", false, |_| allowed_subdirectory(Lockstep)),
     scenario("mount-read-only", false, |_| check(Lockstep, "read_only")),
     scenario("mount-sigterm", false, |_| check(Lockstep, "sigterm")),
+    scenario("mount-introspection", false, |_| check(Lockstep, "introspection")),
+    scenario("mount-virtual-xattrs", true, |_| check(Lockstep, "virtual_xattrs")),
+    scenario("mount-virtual-xattrs-on-theirs", false, |_| check(GlusterFs, "virtual_xattrs")),
+    scenario("mount-directories-healed", false, |_| directories_healed(GlusterFs)),
+    scenario("mount-directories-healed-on-ours", false, |_| directories_healed(Lockstep)),
+    scenario("mount-keeps-its-volume", false, |_| volume_made_again()),
+    scenario("mount-learns-servers", false, |_| learned_servers()),
     scenario("lock-wait-interrupted", false, |_| check(GlusterFs, "interrupted_locks")),
     scenario("lock-wait-interrupted-on-ours", false, |_| check(Lockstep, "interrupted_locks")),
     scenario("lock-wait-300", false, |_| check(GlusterFs, "many_waiters")),
@@ -57,6 +64,7 @@ const CHECKS: &str = concat!(
     include_str!("mounting/restarts.py"),
     include_str!("mounting/leases.py"),
     include_str!("mounting/settings.py"),
+    include_str!("mounting/administration.py"),
     "globals()[sys.argv[1]]()"
 );
 
@@ -122,4 +130,45 @@ fn backup_servers(servers: Implementation) -> anyhow::Result<()> {
     pool.stop_glusterd(0)?;
     pool.stop_glusterd(1)?;
     call(&pool, "restarts_without_glusterd")
+}
+
+/// A mount that names only one server still follows the volfile after that server's glusterd has stopped.
+fn learned_servers() -> anyhow::Result<()> {
+    let pool: Pool = start_pool(&[Lockstep; 3])?;
+    call(&pool, "make_directories")?;
+    pool.stop_glusterd(0)?;
+    pool.wait_for(1, "gluster volume set v network.ping-timeout 30")?;
+    call(&pool, "volfile_has_changed")
+}
+
+/// Xattrs of directories and the root's mode change while a subvolume is down, and reach it later.
+fn directories_healed(servers: Implementation) -> anyhow::Result<()> {
+    let pool: Pool = start_pool(&[servers; 2])?;
+    call(&pool, "make_directories")?;
+    for server in 0..2 {
+        pool.run(server, "kill -9 $(cat /var/run/gluster/vols/v/*-b1.pid)")?;
+    }
+    let changed: String =
+        pool.run_at_client("python3 /run/checks.py change_directories_with_a_subvolume_down")?;
+    pool.run(0, "gluster volume start v force")?;
+    call(&pool, "look_at_directories")?;
+    let check: String = format!(
+        "set -e; cd /srv/b1; [ $(stat -c %a .) = 711 ]
+        for d in {}; do
+            getfattr -n user.key $d
+            getfattr -n trusted.glusterfs.dht.mds -e hex ../b0/$d | grep =0x00000000
+        done",
+        changed.trim()
+    );
+    (0..2).try_for_each(|server| pool.run(server, &check).map(drop))
+}
+
+/// A mount whose volume was deleted stays away from a new volume of the same name.
+fn volume_made_again() -> anyhow::Result<()> {
+    let pool: Pool = start_pool(&[Lockstep; 2])?;
+    call(&pool, "make_directories")?;
+    for command in ["stop v", "delete v", &format!("create v replica 2 {} force", pair(2)), "start v"] {
+        pool.run(0, &format!("gluster --mode=script volume {command}"))?;
+    }
+    call(&pool, "write_to_another_volume_of_that_name")
 }

@@ -69,14 +69,10 @@ impl Replicate {
         Ok([seen[0].kind() == FILE && is_split(TransactionType::Data), is_split(TransactionType::Metadata)])
     }
 
-    /// The value of `replica.split-brain-status`; `None` if the inode is not in split-brain.
-    pub async fn split_brain_status(&self, gfid: Gfid) -> Result<Option<String>, Errno> {
+    /// For an inode in split-brain, whether that concerns its data and its metadata, and the bricks to choose from.
+    pub async fn split_brain_status(&self, gfid: Gfid) -> Result<Option<([bool; 2], &[String])>, Errno> {
         let split = self.split_brain_of(gfid).await?;
-        let [data, metadata] = split.map(|is_split| if is_split { "yes" } else { "no" });
-        let choices = self.self_heal.children.join(",");
-        let status =
-            format!("data-split-brain:{data}    metadata-split-brain:{metadata}    Choices:{choices}");
-        Ok(split.contains(&true).then_some(status))
+        Ok(split.contains(&true).then_some((split, &self.self_heal.children)))
     }
 
     /// Makes reads of an inode in split-brain use `brick`; `none` clears the choice. Fails with EINVAL for an

@@ -3,12 +3,13 @@
 use gluster_format::Gfid;
 use gluster_format::brick::{MDATA, decode_mdata};
 use gluster_format::iatt::Iatt;
+use gluster_format::rpc::Caller;
 
-use crate::layout::{HashRange, Layout};
+use crate::layout::{HashRange, Layout, UNCOMMITTED};
 use crate::replicate::Loc;
 use crate::volume::layouts::{copy_directory_metadata, ownership, replicate_from_mds};
 use crate::volume::subvolume_inode::{Xattrs, dht_caller};
-use crate::{Errno, Volume};
+use crate::{Errno, Inode, Volume};
 
 impl Volume {
     /// Reads a directory's layout from the bricks. Fails with EBUSY unless every subvolume has the directory.
@@ -100,6 +101,26 @@ impl Volume {
             Ok(())
         };
         if replicate_from_mds(self.inode_on(from, gfid), apply).await? { Ok(()) } else { Err(Errno::BUSY) }
+    }
+
+    /// Fixes one directory's layout outside a rebalance. Only root may ask for that.
+    pub(in crate::volume) async fn fix_layout_on_request(
+        &self,
+        caller: &Caller<'_>,
+        inode: &Inode,
+    ) -> Result<(), Errno> {
+        if caller.uid != 0 {
+            return Err(Errno::PERM);
+        }
+        if !inode.is_directory() {
+            return Err(Errno::NOTDIR);
+        }
+        if self.is_distributed() {
+            // Without a commit hash, clients search all subvolumes for the files that are now misplaced.
+            let read_s: u64 = self.transport.now().0;
+            inode.set_layout(self.fix_layout(inode.gfid, UNCOMMITTED, UNCOMMITTED).await?, read_s);
+        }
+        Ok(())
     }
 
     /// Redistributes a directory's hash ranges over the current subvolumes. Each range gets `mark` as its

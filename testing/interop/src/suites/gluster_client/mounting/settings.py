@@ -67,7 +67,7 @@ def option_classes():
     strict = mount('strict', 'xlator-option=*replicate*.quorum-type=fixed,xlator-option=*replicate*.quorum-count=2')
     assert 'matches no translator' not in log(strict)
     os.mkdir('/mnt/no')
-    for option in ['worm', 'aux-gfid-mount', 'transport=rdma', 'no-root-squash=yes', 'xlator-option=*dht.xattr-name=a']:
+    for option in ['worm', 'thin-client', 'transport=rdma', 'no-root-squash=yes', 'xlator-option=*dht.xattr-name=a']:
         code, said = refused(f"mount -t glusterfs {SERVER}:/v /mnt/no -o '{option}'")
         assert code == 1 and f'{option} is unsupported' in said and not os.path.ismount('/mnt/no'), said
 

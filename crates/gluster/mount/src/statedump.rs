@@ -1,0 +1,78 @@
+//! The state of a client's translators, as a statedump and the `.meta` directory show it.
+
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+
+use gluster_client::{TranslatorState, Volume};
+use gluster_format::volfile::Volume as Translator;
+use jiff::Timestamp;
+
+use crate::connections::BrickConnections;
+
+/// The directory in which upstream's programs write statedumps.
+const DIRECTORY: &str = "/var/run/gluster";
+
+/// Options of `cluster/disperse` that upstream lists with the state, and their defaults.
+const DISPERSE_OPTIONS: [(&str, &str); 4] = [
+    ("background-heals", "8"),
+    ("heal-wait-qlength", "128"),
+    ("read-policy", "gfid-hash"),
+    ("quorum-count", "0"),
+];
+
+/// Returns the state of each replica set, disperse set and brick connection among `translators`.
+pub fn states(
+    translators: &[Translator],
+    volume: &Volume,
+    connections: &BrickConnections,
+) -> Vec<TranslatorState> {
+    let mut sets: Vec<TranslatorState> = volume.subvolume_states();
+    let state_of = |translator: &Translator| -> Option<TranslatorState> {
+        let name: String = translator.name.clone();
+        if translator.kind == "protocol/client" {
+            let connected: String = u8::from(connections.is_connected(translator)).to_string();
+            let section: String = format!("xlator.protocol.client.{name}.priv");
+            return Some(TranslatorState {
+                section,
+                name,
+                fields: vec![("connected".to_owned(), connected)],
+            });
+        }
+        let mut state: TranslatorState = sets.swap_remove(sets.iter().position(|set| set.name == name)?);
+        if translator.kind == "cluster/disperse" {
+            let setting =
+                |(key, default): (&str, &str)| (key.into(), translator.get(key).unwrap_or(default).into());
+            state.fields.extend(DISPERSE_OPTIONS.map(setting));
+        }
+        Some(state)
+    };
+    translators.iter().filter_map(state_of).collect()
+}
+
+/// Writes a statedump that is named after the process `pid`. A failure is logged.
+pub fn write(pid: u32, states: &[TranslatorState]) {
+    let now: Timestamp = Timestamp::now();
+    let name: String = format!("glusterdump.{pid}.dump.{}", now.as_second());
+    if let Err(why) = create(&Path::new(DIRECTORY).join(name), &text(now, states)) {
+        tracing::warn!("cannot write a statedump to {DIRECTORY}: {why}");
+    }
+}
+
+fn create(path: &Path, text: &str) -> io::Result<()> {
+    // A machine that is only a client has no such directory.
+    std::fs::create_dir_all(DIRECTORY)?;
+    let mut options = std::fs::File::options();
+    options.write(true).create(true).truncate(true).mode(0o600).open(path)?.write_all(text.as_bytes())
+}
+
+fn text(now: Timestamp, states: &[TranslatorState]) -> String {
+    let time = now.strftime("%F %T.%6f +0000");
+    let mut text: String = format!("DUMP-START-TIME: {time}\n\n");
+    for state in states {
+        text += &format!("[{}]\n", state.section);
+        text.extend(state.fields.iter().map(|(key, value)| format!("{key}={value}\n")));
+        text.push('\n');
+    }
+    text + &format!("DUMP-END-TIME: {time}\n")
+}

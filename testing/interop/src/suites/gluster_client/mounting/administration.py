@@ -1,0 +1,82 @@
+
+# What an administrator can see and ask for through a mount.
+
+def introspection():
+    place, real = Path('/mnt/ours'), mount_real('real')
+    command = f'lockstep glusterfs -s {SERVER} --volfile-id=v --pid-file=/run/ours.pid'
+    assert 'thin-client' in refused(f'mkdir {place}; {command} --thin-client {place}')[1]
+    sh(f'{command} --acl {place}')
+    pid = int(Path('/run/ours.pid').read_text())
+    assert sh(f'pgrep -of "volfile-id[= ]v .*[/]mnt/ours"').split() == [str(pid)]
+
+    def compare_with_the_original():
+        for name in ['v-client-0', 'v-replicate-0']:
+            ours, theirs = (mount / '.meta/graphs/active' / name for mount in (place, real))
+            lines = (ours / 'private').read_text().splitlines()
+            assert lines and set(lines) <= set((theirs / 'private').read_text().splitlines()), lines
+            assert (ours / 'type').read_text() == (theirs / 'type').read_text()
+        top = place / '.meta/graphs/active'
+        assert (top / 'v-replicate-0/subvolumes/1/name').read_text() == 'v-client-1\n'
+        assert {'remote-host', 'password'} & set(os.listdir(top / 'v-client-0/options')) == {'remote-host'}
+
+    compare_with_the_original()
+    with open(place / '.meta/version') as kept_open:
+        kill(place)
+        assert 'Lockstep' in kept_open.read()
+    compare_with_the_original()
+    assert '.meta' not in os.listdir(place)
+    assert error(os.mkdir, place / '.meta/new') == error(os.unlink, place / '.meta/version') == errno.EPERM
+
+    os.kill(pid, signal.SIGUSR1)
+    dumps = lambda: [Path(file).read_text() for file in glob.glob(f'/var/run/gluster/glusterdump.{pid}.dump.*')]
+    until(lambda: any('DUMP-END-TIME' in text for text in dumps()))
+    assert '[xlator.protocol.client.v-client-0.priv]\nconnected=1\n' in dumps()[0], dumps()
+    (place / 'still-mounted').touch()
+
+def virtual_xattrs():
+    place, real = mount('a', 'aux-gfid-mount'), mount_real('real')
+    (place / 'dir').mkdir()
+    names = [f'File{number}' for number in range(8)]
+    for name in names: (place / 'dir' / name).write_text(name)
+
+    def words(path, key):
+        # The original lists bricks in the order of their replies.
+        return sorted(os.getxattr(path, key).rstrip(b'\0').replace(b'(', b' ( ').replace(b')', b' ) ').split())
+
+    def compare(path, key):
+        assert words(place / path, key) == words(real / path, key), (key, os.getxattr(place / path, key), os.getxattr(real / path, key))
+
+    compare('dir', 'glusterfs.pathinfo')
+    for name in names:
+        for key in ['pathinfo', 'node-uuid', 'list-node-uuids']: compare(f'dir/{name}', f'trusted.glusterfs.{key}')
+        compare('dir', f'dht.file.hashed-subvol.{name}')
+        compare('dir', f'glusterfs.get_real_filename:{name.upper()}')
+        by_gfid = place / '.gfid' / os.getxattr(place / 'dir' / name, 'glusterfs.gfid.string').decode()
+        assert by_gfid.read_text() == name
+    assert 'Permission denied' in refused(f'setpriv --reuid 1234 cat {by_gfid}')[1]
+    assert error(os.stat, place / '.gfid/nonsense') == errno.ENOENT
+    assert error(os.setxattr, place, 'trusted.io-stats-dump', b'file') == errno.EOPNOTSUPP
+    os.setxattr(place / 'dir', 'distribute.fix.layout', b'yes')
+    assert error(os.setxattr, place / 'dir' / names[0], 'distribute.fix.layout', b'yes') == errno.ENOTDIR
+    assert sorted(os.listdir(real / 'dir')) == names
+
+DIRECTORIES = [Path(f'/mnt/a/d{number}') for number in range(12)]
+
+def make_directories():
+    mount('a', 'cache-size=0,attribute-timeout=0,entry-timeout=0')
+    for directory in DIRECTORIES: directory.mkdir()
+
+def change_directories_with_a_subvolume_down():
+    until(lambda: 'up = 0' in Path('/mnt/a/.meta/graphs/active/v-replicate-1/private').read_text())
+    changed = [directory for directory in DIRECTORIES if error(os.setxattr, directory, 'user.key', b'value') is None]
+    assert 0 < len(changed) < len(DIRECTORIES), 'a change needs exactly the subvolume that is the MDS'
+    os.chmod('/mnt/a', 0o711)
+    print(*(directory.name for directory in changed))
+
+def look_at_directories():
+    until(lambda: 'connected = 0' not in sh('cat /mnt/a/.meta/graphs/active/v-client-?/private'))
+    for directory in DIRECTORIES: directory.stat()
+
+def write_to_another_volume_of_that_name():
+    until(lambda: 'Volume-ID different' in log(Path('/mnt/a')))
+    assert error(Path('/mnt/a/file').touch) == errno.ENOTCONN
