@@ -153,7 +153,7 @@ pub const NEEDS: &[Need] = &[
     },
     Need {
         what: "interop-gluster-tests",
-        packages: &["psmisc", "procps"],
+        packages: &["psmisc", "procps", "xfsprogs", "bc", "net-tools"],
         includes: &["gluster"],
         crates: &[],
     },

@@ -55,6 +55,9 @@ pub struct InteropOptions {
     /// GlusterFS's source tree, for `gluster-tests`
     #[arg(long, value_name = "DIR")]
     source: Option<PathBuf>,
+    /// For `gluster-tests`: mount with GlusterFS's client instead of Lockstep's
+    #[arg(long, requires = "source")]
+    original_client: bool,
     /// For the `gluster-` suites: test against the GlusterFS packages that are unpacked here
     #[arg(long, value_name = "DIR")]
     gluster: Option<PathBuf>,
@@ -119,7 +122,9 @@ fn releases(workspace: &Workspace, options: &InteropOptions) -> anyhow::Result<b
 /// Builds the `interop` test program, and returns the command that runs the selected scenarios of the suite
 /// `name`.
 fn scenarios(workspace: &Workspace, name: Option<&str>, options: &InteropOptions) -> anyhow::Result<Command> {
-    let InteropOptions { quick, list, only, source, gluster, seeds, from, partition, .. } = options;
+    let InteropOptions {
+        quick, list, only, source, original_client, gluster, seeds, from, partition, ..
+    } = options;
     // Scenarios use the load generator of the crate `mirror`.
     let programs: PathBuf = workspace.build_programs(&["interop", "lockstep", "mirror"], Profile::Dev)?;
     let mut interop: Command = Command::new(programs.join("interop"));
@@ -139,6 +144,9 @@ fn scenarios(workspace: &Workspace, name: Option<&str>, options: &InteropOptions
     }
     if let Some(source) = source {
         interop.arg("--source").arg(source);
+    }
+    if *original_client {
+        interop.arg("--original-client");
     }
     if let Some(seeds) = seeds {
         interop.args(["--seeds", &seeds.to_string(), "--from", &from.to_string()]);

@@ -22,7 +22,10 @@ impl Container {
     /// Starts a container. Its init runs the shell script `setup` with `arguments` as `$1` and so on, and
     /// then reaps orphans.
     pub fn start(setup: &str, arguments: &[&str]) -> anyhow::Result<Self> {
-        let first = format!("set -e\n{setup}\necho ready\nexec >&-\nwhile :; do sleep 86400 & wait $!; done");
+        // The new shell takes `setup` off init's command line, where a search of the process list would find it.
+        let first = format!(
+            "set -e\n{setup}\necho ready\nexec bash -c 'while :; do sleep 86400 & wait $!; done' >&-"
+        );
         let mut unshare = Command::new("unshare")
             .args(["--net", "--mount", "--uts", "--pid", "--fork", "--kill-child", "--mount-proc"])
             .args(["--propagation", "private", "bash", "-c", &first, "init"])

@@ -30,6 +30,9 @@ struct Cli {
     /// GlusterFS's source tree, for `gluster-tests`
     #[arg(long, value_name = "DIR")]
     source: Option<PathBuf>,
+    /// For `gluster-tests`: mount with GlusterFS's client instead of Lockstep's
+    #[arg(long, requires = "source")]
+    original_client: bool,
     /// Test against the GlusterFS packages that are unpacked here, for the `gluster-` suites except `gluster-tests`
     #[arg(long, value_name = "DIR")]
     gluster: Option<PathBuf>,
@@ -108,13 +111,37 @@ fn main() -> ExitCode {
         eprintln!("interop: unknown suite `{name}`; there are {}", names.join(", "));
         return ExitCode::from(2);
     };
-    let Cli { quick, list, only, source, gluster, old, write_fixtures, seeds, from, partition, .. } = cli;
+    let Cli {
+        quick,
+        list,
+        only,
+        source,
+        original_client,
+        gluster,
+        old,
+        write_fixtures,
+        seeds,
+        from,
+        partition,
+        ..
+    } = cli;
     if gluster.is_some() && (!suite.name.starts_with("gluster-") || suite.name == "gluster-tests") {
         eprintln!("interop: --gluster is an option of the `gluster-` suites, except `gluster-tests`");
         return ExitCode::from(2);
     }
     let seeds: Option<Range<u64>> = seeds.map(|count| from..from.saturating_add(count));
-    let selection = Selection { quick, list, only, source, gluster, old, write_fixtures, seeds, partition };
+    let selection = Selection {
+        quick,
+        list,
+        only,
+        source,
+        original_client,
+        gluster,
+        old,
+        write_fixtures,
+        seeds,
+        partition,
+    };
     match (suite.run)(&selection) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,

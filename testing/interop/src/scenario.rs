@@ -43,7 +43,7 @@ pub enum Need {
 impl Need {
     /// Returns a message that says what is missing, if this machine does not meet this prerequisite of a test
     /// scenario.
-    fn missing(self) -> Option<String> {
+    pub fn missing(self) -> Option<String> {
         let (is_met, what) = match self {
             Self::Root => (rustix::process::geteuid().is_root(), "not root".to_owned()),
             Self::Program(name) => (subprocess::is_installed(name), format!("no program `{name}`")),
@@ -66,6 +66,8 @@ pub struct Selection {
     pub only: Option<String>,
     /// GlusterFS's source tree, for the suite `gluster-tests`.
     pub source: Option<PathBuf>,
+    /// Whether the suite `gluster-tests` uses GlusterFS's client on Lockstep's servers.
+    pub original_client: bool,
     /// Unpacked packages of another GlusterFS version, which replace the installed one.
     pub gluster: Option<PathBuf>,
     /// The executable of an earlier release, for the suite `release`.
@@ -77,6 +79,20 @@ pub struct Selection {
     pub seeds: Option<Range<u64>>,
     /// This process's share of the selected scenarios.
     pub partition: Partition,
+}
+
+impl Selection {
+    /// Returns those of `tests` that `--only` and `--partition` select.
+    pub fn pick<T>(
+        &self,
+        tests: impl IntoIterator<Item = T>,
+        name: fn(&T) -> &str,
+    ) -> impl Iterator<Item = T> {
+        let is_named = move |test: &T| {
+            self.only.as_ref().is_none_or(|only| only.split(',').any(|text| name(test).contains(text)))
+        };
+        tests.into_iter().filter(is_named).skip(self.partition.index).step_by(self.partition.count)
+    }
 }
 
 /// One of several shares of a suite that run in parallel processes, written as `2/3`.
@@ -123,15 +139,8 @@ pub fn run<'a, C: 'a>(
     selection: &Selection,
     prepare: impl FnOnce() -> anyhow::Result<C>,
 ) -> anyhow::Result<bool> {
-    let selected = scenarios.into_iter().filter(|scenario| {
-        (!selection.quick || scenario.quick)
-            && selection
-                .only
-                .as_ref()
-                .is_none_or(|only| only.split(',').any(|text| scenario.name.contains(text)))
-    });
-    let Partition { index, count } = selection.partition;
-    let selected = selected.skip(index).step_by(count);
+    let candidates = scenarios.into_iter().filter(|scenario| !selection.quick || scenario.quick);
+    let selected = selection.pick(candidates, |scenario| scenario.name);
     if selection.list {
         selected.for_each(|scenario| {
             println!("{}{}", scenario.name, if scenario.quick { " (quick)" } else { "" })
@@ -192,6 +201,7 @@ mod tests {
                 list: false,
                 only: Some(only.to_owned()),
                 source: None,
+                original_client: false,
                 gluster: None,
                 old: None,
                 write_fixtures: None,

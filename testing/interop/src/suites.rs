@@ -76,7 +76,7 @@ pub const SUITES: &[Suite] = &[
     },
     Suite {
         name: "gluster-tests",
-        against: "GlusterFS's own test scripts, on its servers and on ours (`--source DIR`)",
+        against: "GlusterFS's own test scripts, on GlusterFS and on Lockstep (`--source DIR`)",
         run: gluster_tests::run,
     },
     Suite {

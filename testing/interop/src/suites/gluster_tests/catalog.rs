@@ -1,0 +1,71 @@
+//! Finds GlusterFS's test scripts in its source tree, and decides from their text which ones can run.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
+
+use anyhow::Context;
+use regex::RegexSet;
+
+/// The reasons to leave a script out, each with a pattern for the script's commands. The first match counts.
+const EXCLUSIONS: [(&str, &str); 6] = [
+    ("geo-replication", r"geo-rep|glusterfind|(indexing|changelog(\.changelog)?) +(on|enable)"),
+    ("snapshots", r"\bsnapshot +(create|config|list|status|info)|create_n?_?snapshot|\buss +(on|enable)"),
+    ("bitrot detection", r"\bbitrot\b"),
+    ("the NFS server", r"mount_nfs|showmount|nfs\.disable +(off|false|no|0)"),
+    ("a C compiler", r"build_tester|\$\{?CC\b|\bgcc\b"),
+    ("Python", r"\$PYTHON|\.py\b"),
+];
+
+static PATTERNS: LazyLock<RegexSet> =
+    LazyLock::new(|| RegexSet::new(EXCLUSIONS.map(|(_, pattern)| pattern)).expect("valid patterns"));
+
+/// One of GlusterFS's test scripts.
+pub struct Script {
+    /// The path below tests/.
+    pub name: String,
+    /// The unsupported feature or the tool that the script needs, if it cannot run.
+    pub exclusion: Option<&'static str>,
+}
+
+/// Returns all scripts of the source tree `source`, sorted by name.
+pub fn scripts(source: &Path) -> anyhow::Result<Vec<Script>> {
+    let top: PathBuf = source.join("tests");
+    let mut scripts: Vec<Script> = Vec::new();
+    let mut directories: Vec<PathBuf> = vec![top.clone()];
+    while let Some(directory) = directories.pop() {
+        for entry in fs::read_dir(&directory).with_context(|| directory.display().to_string())? {
+            let path: PathBuf = entry?.path();
+            if path.is_dir() {
+                directories.push(path);
+            } else if path.extension().is_some_and(|extension| extension == "t") {
+                let text: Vec<u8> = fs::read(&path).with_context(|| path.display().to_string())?;
+                let name: String = path.strip_prefix(&top)?.display().to_string();
+                scripts.push(Script { name, exclusion: exclusion(&String::from_utf8_lossy(&text)) });
+            }
+        }
+    }
+    scripts.sort_by(|a, b| a.name.cmp(&b.name));
+    Ok(scripts)
+}
+
+fn exclusion(text: &str) -> Option<&'static str> {
+    let commands = text.lines().filter(|line| !line.trim_start().starts_with('#'));
+    let first: usize = commands.filter_map(|line| PATTERNS.matches(line).iter().next()).min()?;
+    Some(EXCLUSIONS[first].0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::exclusion;
+
+    #[test]
+    fn only_commands_exclude_a_script() {
+        assert_eq!(exclusion("# like bitrot\n. ../nfs.rc\nTEST $CLI volume set $V0 nfs.disable on\n"), None);
+        assert_eq!(
+            exclusion("build_tester a.c\nTEST $CLI volume bitrot $V0 enable\n"),
+            Some("bitrot detection")
+        );
+        assert_eq!(exclusion("TEST $CC -o a a.c\n"), Some("a C compiler"));
+    }
+}
