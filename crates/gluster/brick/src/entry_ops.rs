@@ -25,10 +25,6 @@ const LINK_COUNT: &str = "get-link-count";
 /// from that of the whole file (`GF_GET_FILE_BLOCK_COUNT`).
 const BLOCK_COUNT: &str = "gf_get_file_block_count";
 
-/// The xdata key with which a LOOKUP by gfid also finds a file that is unlinked but still open. Clients keep the
-/// shards of such a file (`GF_UNLINKED_LOOKUP`).
-const UNLINKED_LOOKUP: &str = "unlinked-lookup";
-
 /// The `st_nlink` of a file with one name. The second link is its gfid handle.
 pub const LINKS_OF_ONE_NAME: u64 = 2;
 
@@ -50,7 +46,7 @@ impl Brick {
         if request.name.is_empty() || is_itself {
             let gfid = if is_itself { request.parent } else { request.gfid };
             let found = self.inode(&gfid).or_else(|errno| {
-                let is_requested: bool = request.xdata.contains(UNLINKED_LOOKUP);
+                let is_requested: bool = request.xdata.contains(brick::UNLINKED_LOOKUP);
                 is_requested.then(|| self.open_inodes.any_object(&gfid)).flatten().ok_or(errno)
             });
             let object = found.map_err(|errno| if errno == Errno::STALE { Errno::NOENT } else { errno })?;

@@ -27,6 +27,10 @@ pub const PROTECT_WRITES: &str = "trusted.glusterfs.protect.writes";
 /// The xdata key that makes Lockstep's bricks flush the inode before they answer an XATTROP. Upstream ignores it.
 pub const SYNC_XATTROP: &str = "lockstep.sync-xattrop";
 
+/// `GF_UNLINKED_LOOKUP`: the xdata key with which a LOOKUP by gfid also finds a file that is unlinked but still
+/// open. Clients keep the shards of such a file.
+pub const UNLINKED_LOOKUP: &str = "unlinked-lookup";
+
 /// The directory in a brick's root that holds GlusterFS's internal files.
 pub const INTERNAL_DIR: &str = ".glusterfs";
 

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use gluster_format::Gfid;
+use gluster_format::brick::UNLINKED_LOOKUP;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{
     ANONYMOUS_FD, FGetXattr, FRemoveXattr, FSetAttr, FSetXattr, FStat, FXattrOp, GetXattr, Lookup,
@@ -15,9 +16,6 @@ use super::open_files::OpenFile;
 
 /// `GF_XATTROP_ADD_ARRAY64`.
 const ADD_ARRAY64: u32 = 1;
-
-/// The xdata key with which a LOOKUP by gfid also finds a file that is unlinked but still open.
-const UNLINKED_LOOKUP: &str = "unlinked-lookup";
 
 /// The xdata that exempts a request from a brick's reserve of free space.
 fn internal() -> Dict<'static> {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use gluster_format::Gfid;
+use gluster_format::brick::UNLINKED_LOOKUP;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{FXattrOp, LockKind, Lookup, PrePost, Reply, Request, Values, XattrOp};
 use gluster_format::iatt::Iatt;
@@ -27,8 +28,6 @@ use crate::transport::Transport;
 const ADD_ARRAY64: u32 = 1;
 /// The xdata key that makes XATTROP return the file's mode, which reveals a migration (`DHT_MODE_IN_XDATA_KEY`).
 const WITH_MODE: &str = "dht-get-mode-in-xattr";
-/// The xdata key that makes LOOKUP find a file that is unlinked but open (`GF_UNLINKED_LOOKUP`).
-const UNLINKED_LOOKUP: &str = "unlinked-lookup";
 
 /// What a name must refer to for an unlink or rename to proceed.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
