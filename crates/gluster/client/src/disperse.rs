@@ -23,6 +23,7 @@ mod contents;
 mod eager_lock;
 mod entries;
 mod fragment;
+mod hard_links;
 mod heal;
 mod health;
 mod journal;

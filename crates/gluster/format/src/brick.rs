@@ -62,6 +62,11 @@ pub fn gfid2path(parent: &Gfid, name: &[u8]) -> (String, Vec<u8>) {
     (format!("{GFID2PATH}{:016x}", xxh64(&value, 0)), value)
 }
 
+/// The parent's gfid and the name in the value of a [`GFID2PATH`] xattr.
+pub fn parse_gfid2path(value: &[u8]) -> Option<(Gfid, &[u8])> {
+    Some((Uuid::try_parse_ascii(value.get(..36)?).ok()?.into_bytes(), value.get(37..)?))
+}
+
 /// Encodes `posix_mdata_disk_t`: a version, flags, then ctime, mtime and atime, each as 8 bytes of seconds
 /// and 8 of nanoseconds.
 pub fn encode_mdata(times: &Times) -> Vec<u8> {

@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use gluster_format::Gfid;
 use gluster_format::dict::Dict;
-use gluster_format::fop::{Create, Created, Link, Reply, Request};
+use gluster_format::fop::{Create, Created, Reply, Request};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
 use super::DisperseSet;
 use super::answers::{Answers, encode};
-use super::claims::{ATTRIBUTES, CONTENTS};
+use super::claims::CONTENTS;
 use super::eager_lock::{Access, Joined};
 use super::fragment::{self, CONFIG, DATA, SIZE, VERSION, counters};
 use super::lookup::attributes_in;
@@ -44,7 +44,8 @@ impl DisperseSet {
         }
     }
 
-    /// Locks the directories of `names`, in upstream's order, and sends them a request.
+    /// Locks the directories of `names`, in upstream's order, and sends them a request. The first name is the one
+    /// that the request removes or replaces, if any.
     async fn change_names(
         self: &Arc<Self>,
         caller: &Caller<'_>,
@@ -64,10 +65,34 @@ impl DisperseSet {
             }
             joined = self.join_directories(&parents).await?;
         }
+        if matches!(request, Request::Unlink(_) | Request::Rename(_)) {
+            joined = Box::pin(self.prepare_removal(joined, &parents, names[0])).await?;
+        }
         let transactions: Vec<&Transaction> = joined.iter().map(|joined| &**joined).collect();
         let (answers, agreed) =
             self.apply(&transactions, Change::Data, caller, |_| request.clone(), key).await;
         Ok(Outcome { answers, agreed, connected: joined[0].connected().clone() })
+    }
+
+    /// Makes sure that the file which loses a name keeps its fragments under its other names. The locks on
+    /// `directories` may be released meanwhile; returns them.
+    async fn prepare_removal(
+        self: &Arc<Self>,
+        mut joined: Vec<Joined>,
+        directories: &[Gfid],
+        (parent, name): (Gfid, &[u8]),
+    ) -> Result<Vec<Joined>, Errno> {
+        let position: usize = directories.iter().position(|it| *it == parent).unwrap_or_default();
+        let mut examined: BrickSet = BrickSet::NONE;
+        while let Some(missed) = self.find_missed_links(&joined[position], name).await?
+            && !missed.lacking.difference(examined).is_empty()
+        {
+            examined = examined.union(missed.lacking);
+            joined.clear();
+            self.heal_missed_links(&missed, (parent, name)).await?;
+            joined = self.join_directories(directories).await?;
+        }
+        Ok(joined)
     }
 
     async fn join_directories(self: &Arc<Self>, directories: &[Gfid]) -> Result<Vec<Joined>, Errno> {
@@ -128,19 +153,6 @@ impl DisperseSet {
             Box::pin(self.spread_link(link, agreed?)).await?;
         }
         self.with_size(reply).await
-    }
-
-    /// Gives a new hard link to the bricks that are stale for its directory, since a brick without it loses its
-    /// fragment with the file's old name. Fails if too few fragments would be left then.
-    async fn spread_link(self: &Arc<Self>, link: &Link<'_>, mut linked: BrickSet) -> Result<(), Errno> {
-        if !self.snapshot().still_connected().difference(linked).is_empty() {
-            // What these two fail to do shows in the bricks that have the name.
-            let _ = self.heal_path(link.new_parent).await;
-            linked = self.settle_name(link.new_parent, &link.new_name).await.map_or(linked, |it| it.settled);
-        }
-        let file: Joined = self.join(link.gfid, ATTRIBUTES, Access::Read).await?;
-        let kept: BrickSet = file.found().sources(DATA).intersection(linked);
-        if kept.len() < self.data_bricks() { Err(Errno::NOTCONN) } else { Ok(()) }
     }
 
     pub(super) async fn create(

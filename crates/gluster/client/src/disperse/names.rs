@@ -87,7 +87,11 @@ impl DisperseSet {
     }
 
     /// The entries of the bricks that give a definite answer. Enough good bricks must be among them.
-    async fn entries(&self, transaction: &Transaction, name: &[u8]) -> Result<Box<Entries>, Errno> {
+    pub(super) async fn entries(
+        &self,
+        transaction: &Transaction,
+        name: &[u8],
+    ) -> Result<Box<Entries>, Errno> {
         self.require_readable(transaction).await?;
         let bricks: BrickSet = transaction.found().present().intersection(transaction.lock().holders());
         let request = |_: &Target, _| Self::lookup_request(transaction.gfid(), name);

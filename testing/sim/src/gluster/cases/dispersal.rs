@@ -73,3 +73,30 @@ fn a_hard_link_reaches_a_brick_that_is_stale_for_its_directory() {
          c0 Link a d/b !; c0 Unlink a !; c1 Read d/b !",
     );
 }
+
+#[test]
+fn an_unlink_keeps_the_fragment_of_a_brick_that_has_missed_a_hard_link() {
+    check(
+        &dispersed(2, 1),
+        "c0 Write a w0; c0 Mkdir d; cut b1; c0 Link a d/b !; mend; cut b0; c0 Write a w1; mend
+         c0 Unlink a !; c1 Read d/b !",
+    );
+}
+
+#[test]
+fn a_rename_keeps_the_fragment_of_a_brick_that_has_missed_a_hard_link_of_its_target() {
+    check(
+        &dispersed(2, 1),
+        "c0 Write a w0; c0 Write c w0; c0 Mkdir d; cut b1; c0 Link a d/b !; mend; cut b0; c0 Write a w1; mend
+         c0 Rename c a !; c1 Read d/b !",
+    );
+}
+
+#[test]
+fn an_unlink_fails_while_a_missed_hard_link_cannot_be_healed() {
+    check(
+        &dispersed(2, 1),
+        "c0 Write a w0; c0 Mkdir d; cut b1; c0 Link a d/b !; mend; cut b0; c0 Write a w1; c0 Unlink a; mend
+         c1 Read d/b !",
+    );
+}

@@ -2,7 +2,6 @@
 
 use gluster_format::iatt::Iatt;
 use gluster_format::{Gfid, brick};
-use uuid::Uuid;
 
 use crate::Errno;
 use crate::layout::LINK;
@@ -94,9 +93,9 @@ impl SubvolumeInode<'_> {
     /// The inode's names, sorted: those from `known` and from its `gfid2path` xattrs that still refer to it.
     pub(super) async fn names(self, known: &[Name]) -> Result<Vec<Name>, Errno> {
         let replicas = self.replicas(&[&format!("{}*", brick::GFID2PATH)]).await?;
-        let stored = replicas.iter().flat_map(|(_, xattrs)| xattrs.values()).filter_map(|value| {
-            Some((Uuid::try_parse_ascii(value.get(..36)?).ok()?.into_bytes(), value.get(37..)?.to_vec()))
-        });
+        let values = replicas.iter().flat_map(|(_, xattrs)| xattrs.values());
+        let stored =
+            values.filter_map(|it| brick::parse_gfid2path(it)).map(|(parent, name)| (parent, name.to_vec()));
         let candidates: std::collections::BTreeSet<Name> = stored.chain(known.iter().cloned()).collect();
         let mut names = Vec::new();
         for (parent, name) in candidates {
