@@ -90,6 +90,13 @@ impl Health {
         Some((versions[0], self.select(|it| it.version[counter] >= versions[data_bricks - 1])))
     }
 
+    /// The bricks with the highest metadata version, however few they are.
+    pub fn latest_in_metadata(&self) -> BrickSet {
+        let version = |it: &Fragment| it.damage.is_none().then_some(it.version[METADATA]);
+        let highest: Option<u64> = self.fragments(self.present()).filter_map(|(_, it)| version(it)).max();
+        self.select(|it| version(it) == highest)
+    }
+
     /// Whether a brick is stale although no mark or lock shows a change, as after a power cut.
     pub fn is_stale_unmarked(&self) -> bool {
         let is_quiet: bool = self.select(|it| it.locks > 0 || it.dirty != [0; 2]).is_empty();

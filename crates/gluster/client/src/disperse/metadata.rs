@@ -78,7 +78,7 @@ type VoteKey = fn(&RawReply) -> Result<Xattrs, Errno>;
 impl DisperseSet {
     /// Sends a request to the good bricks under a lock, and returns the answer that most give, with the file's
     /// size. If the answers differ in their `key`, the bricks' metadata is reconciled first. An inode without
-    /// enough good bricks gets an answer but no size, so that it can be listed and removed.
+    /// enough good bricks gets its latest brick's answer but no size, so that it can be listed and removed.
     pub(super) async fn ask_good<K: PartialEq>(
         self: &Arc<Self>,
         caller: &Caller<'_>,
@@ -100,8 +100,13 @@ impl DisperseSet {
             if groups.iter().map(|group| group.len()).sum::<usize>() < self.data_bricks() {
                 return Err(Errno::NOTCONN);
             }
-            if groups.len() == 1 || is_reconciled || !is_intact {
-                return Ok((answers.take(groups[0])?, is_intact.then(|| transaction.size())));
+            if !is_intact {
+                let latest: BrickSet = transaction.found().latest_in_metadata();
+                let current = groups.iter().map(|group| group.intersection(latest)).find(|it| !it.is_empty());
+                return Ok((answers.take(current.unwrap_or(groups[0]))?, None));
+            }
+            if groups.len() == 1 || is_reconciled {
+                return Ok((answers.take(groups[0])?, Some(transaction.size())));
             }
             drop(transaction);
             transaction = self.join(gfid, EVERYTHING, Access::Write).await?;

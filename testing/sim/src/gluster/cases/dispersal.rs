@@ -1,7 +1,7 @@
 //! Scripts for dispersed volumes.
 
 use super::{check, volume};
-use crate::gluster::shape::{Replication, Shape};
+use crate::gluster::shape::{Rebalance, Replication, Shape};
 
 /// One disperse set, with a stripe for each block.
 fn dispersed(data: usize, redundancy: usize) -> Shape {
@@ -98,5 +98,14 @@ fn an_unlink_fails_while_a_missed_hard_link_cannot_be_healed() {
         &dispersed(2, 1),
         "c0 Write a w0; c0 Mkdir d; cut b1; c0 Link a d/b !; mend; cut b0; c0 Write a w1; c0 Unlink a; mend
          c1 Read d/b !",
+    );
+}
+
+#[test]
+fn a_stale_fragment_does_not_stand_for_a_file_that_has_migrated() {
+    check(
+        &Shape { rebalance: Some(Rebalance::RemoveBrick), subvolumes: 2, ..dispersed(2, 1) },
+        "c0 Mkdir d; c0 Write d/a w0; cut b3; c0 Write d/a w1; remount; c1 Stat d/a
+         on c3>b4 Unlink: kill c3; c3 rebalance; mend; c1 Stat #2",
     );
 }
