@@ -109,3 +109,11 @@ fn a_stale_fragment_does_not_stand_for_a_file_that_has_migrated() {
          on c3>b4 Unlink: kill c3; c3 rebalance; mend; c1 Stat #2",
     );
 }
+
+#[test]
+fn the_torn_copy_of_an_abandoned_migration_is_discarded() {
+    check(
+        &Shape { rebalance: Some(Rebalance::RemoveBrick), subvolumes: 2, ..dispersed(2, 1) },
+        "c0 Mkdir d; c0 Write d/a w0; remount; cut b2; on c3>b0 Write: kill c3; c3 rebalance",
+    );
+}

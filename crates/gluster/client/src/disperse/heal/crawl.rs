@@ -9,11 +9,13 @@ use uuid::Uuid;
 
 use super::Outcome;
 use crate::brick_set::BrickSet;
+use crate::disperse::fragment::Fragment;
 use crate::disperse::health::Health;
 use crate::disperse::sink_entries::is_parked;
 use crate::disperse::{DisperseSet, locked};
 use crate::healer_client::{DirectoryReader, HealerClient, PENDING_INDEX};
 use crate::inode::{DIRECTORY, kind};
+use crate::replicate::is_link;
 use crate::{CrawlStats, Errno, HealEntry, HealStatus};
 
 /// The number of inodes that `heal info` looks up concurrently.
@@ -24,9 +26,19 @@ const BUSY_MAX: usize = 64;
 const BUSY_ROUNDS: usize = 40;
 const BUSY_PAUSE: Duration = Duration::from_millis(25);
 
-/// The counters of the running or most recent crawl. Only one crawl may run on a set at a time.
+/// The most link files with torn stripes that one crawl records.
+const TORN_LINK_FILES_MAX: usize = 1024;
+
+/// The results of the running or most recent crawl. Only one crawl may run on a set at a time.
 #[derive(Default)]
-pub struct Progress(Mutex<CrawlStats>);
+pub struct Progress {
+    stats: Mutex<CrawlStats>,
+    torn_link_files: Mutex<Vec<Gfid>>,
+}
+
+fn is_torn_link_file(fragment: &Fragment) -> bool {
+    is_link(&fragment.attributes) && fragment.journal.as_ref().is_some_and(|it| !it.torn().is_empty())
+}
 
 impl DisperseSet {
     /// The connected bricks, each with its server's UUID if the brick reports one.
@@ -36,7 +48,12 @@ impl DisperseSet {
     }
 
     pub fn crawl_progress(&self) -> CrawlStats {
-        *locked(&self.progress.0)
+        *locked(&self.progress.stats)
+    }
+
+    /// Returns and forgets the link files that crawls could not heal. Only DHT can tell whether their data is needed.
+    pub fn take_torn_link_files(&self) -> Vec<Gfid> {
+        std::mem::take(&mut locked(&self.progress.torn_link_files))
     }
 
     pub const fn heal_timeout(&self) -> Duration {
@@ -55,7 +72,11 @@ impl DisperseSet {
 
     async fn heal_and_count(self: &Arc<Self>, gfid: Gfid, is_thorough: bool) -> Result<Outcome, Errno> {
         let outcome: Result<Outcome, Errno> = Box::pin(self.heal(gfid, is_thorough)).await;
-        let stats: &mut CrawlStats = &mut locked(&self.progress.0);
+        if outcome == Err(Errno::IO) && !self.survey(gfid).await.select(is_torn_link_file).is_empty() {
+            let torn: &mut Vec<Gfid> = &mut locked(&self.progress.torn_link_files);
+            torn.extend((torn.len() < TORN_LINK_FILES_MAX).then_some(gfid));
+        }
+        let stats: &mut CrawlStats = &mut locked(&self.progress.stats);
         match outcome {
             Ok(Outcome::Healed { copied_bytes }) => {
                 (stats.healed, stats.copied_bytes) = (stats.healed + 1, stats.copied_bytes + copied_bytes);
@@ -68,7 +89,7 @@ impl DisperseSet {
 
     /// Heals what a brick's index lists, or everything if `is_full`.
     pub async fn crawl(self: &Arc<Self>, brick: usize, is_full: bool) -> Result<CrawlStats, Errno> {
-        *locked(&self.progress.0) = CrawlStats::default();
+        *locked(&self.progress.stats) = CrawlStats::default();
         self.connection().ok_or(Errno::NOTCONN)?;
         if is_full {
             self.full_crawl(brick).await?;

@@ -32,6 +32,25 @@ impl Volume {
         }
         Ok(())
     }
+
+    /// Frees the data that an abandoned migration has left in the link file `gfid` on subvolume `at`.
+    pub(in crate::volume) async fn discard_abandoned_copy(&self, at: usize, gfid: Gfid) -> Result<(), Errno> {
+        let copy: SubvolumeInode<'_> = self.inode_on(at, gfid).strict();
+        let link_to: Option<usize> = copy.inspect().await?.iter().find_map(|replica| replica.link_to);
+        let Some(other) = link_to.filter(|other| *other != at) else { return Ok(()) };
+        let file: SubvolumeInode<'_> = SubvolumeInode { at: other, ..copy };
+        let discard = async {
+            recover(file, &[]).await?;
+            let (replicas, copies) = (file.inspect().await?, copy.inspect().await?);
+            let is_settled: bool = !replicas.is_empty() && replicas.iter().all(|it| !it.has_link_to);
+            // A rollback that was interrupted after the source had left phase 1 has not emptied the copy.
+            if is_settled && copies.iter().all(ReplicaState::is_link_file) && !is_source(&copies) {
+                empty_destination(copy).await?;
+            }
+            Ok(())
+        };
+        file.with_inode_lock(FILE_MIGRATE_DOMAIN, discard).await
+    }
 }
 
 /// Rolls an interrupted migration forward or back; does nothing to an unmarked file. The caller holds the
@@ -118,6 +137,10 @@ async fn roll_back(
     // A client that took the destination for the file may have changed its mode.
     destination.chmod(LINK_MODE).await?;
     leave_phase_one(source, mode).await?;
+    empty_destination(destination).await
+}
+
+async fn empty_destination(destination: SubvolumeInode<'_>) -> Result<(), Errno> {
     destination.truncate(0).await?;
     destination.remove_xattrs(&[PROTECT_WRITES, RECORD]).await
 }
