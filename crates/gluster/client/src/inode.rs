@@ -45,7 +45,7 @@ struct InodeCtx {
     layout: Option<Arc<Layout>>,
     /// When `layout` was read from the bricks, in seconds since the Unix epoch.
     layout_read_s: u64,
-    /// For a directory, its parent and name as last seen.
+    /// For a directory or a sharded file, its parent and name as last seen.
     name: Option<(Gfid, Vec<u8>)>,
     /// The bricks with good copies, for each subvolume that has been queried.
     readable: Vec<(usize, Readable)>,

@@ -8,8 +8,9 @@
 //! - A write is acknowledged only when every replica that is not blamed records a size that covers it.
 //! - The size changes only under the *size lock*, an INODELK on the base file that upstream takes to unlink it.
 //! - Data is written before the size covers it, and removed before the size shrinks.
-//! - Shard N is created only once the size has reached its start, so the size tells which shards may exist.
-//! - Shards are deleted only when no brick has the base file, linked or open.
+//! - Shard N is created only once the size has reached its start, so the size tells which shards may exist. Those
+//!   that a truncation has left beyond it are empty, and a marker records them.
+//! - Shards within the size are deleted only when no brick has the base file, linked or open.
 
 mod deletion;
 mod file;
@@ -19,6 +20,7 @@ mod read;
 mod shards;
 mod state;
 mod sync;
+mod truncate;
 mod write;
 
 use std::num::NonZeroUsize;

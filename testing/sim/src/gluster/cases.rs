@@ -8,9 +8,11 @@
 //! | `c0 Rename d/a b` | an [`Action`] on a path, which is created instead if it is missing; with a final `&` the next step does not wait, with `!` it has to succeed |
 //! | `c0 GetXattr #1` | an action on the inode that operation 1 has created, without a lookup |
 //! | `c0 Write a w0 t1 r s` | writes block 0, truncates to one block, reads, syncs |
+//! | `c0 Write a p z1` | pauses for 200 ms with the file open; checks that block 1 holds zeros |
 //! | `c2 heal b0`, `c2 heal b0 full` | an index or full crawl |
 //! | `remount`, `c3 rebalance` | switches to the volfile with the added or removed subvolume; runs the rebalance |
 //! | `cut b1`, `cut b1 c0`, `mend` | all clients lose a brick, or one does; `mend` restores all connections |
+//! | `stall c0 b1` | the client's next calls reach the brick only after 500 ms |
 //! | `kill c0`, `kill b1`, `power b1` | kills a client or brick, or cuts a brick's power; each restarts at once |
 //! | `sync`, `sync b1` | disks write back |
 //! | `on c2>b1 MkDir: kill c2, cut b1` | faults before the reply to the next call with this text in its line of the trace |
@@ -32,7 +34,7 @@ use super::mount::Mount;
 use super::runner::{Runner, rebalance};
 use super::shape::{Phase, Replication, Shape};
 use super::workload::{Action, Entry, FileOp};
-use super::world::{SharedWorld, World};
+use super::world::{SharedWorld, TO_BRICK, World};
 use super::{MS, simulate};
 
 const TIMINGS: u64 = 120;
@@ -165,6 +167,10 @@ impl World {
                     self.cut(client, number(brick));
                 }
             }
+            ["stall", client, brick] => {
+                let connection: usize = self.links[number(client)].to[number(brick)].expect("a connection");
+                self.connections[connection].arrivals[TO_BRICK] = self.now + 500 * MS;
+            }
             ["kill", client] if client.starts_with('c') => self.kill_client(number(client)),
             ["kill", brick] => {
                 self.kill_brick(number(brick));
@@ -197,6 +203,8 @@ impl Mount {
                     "w" => FileOp::Write(number(word) as u32),
                     "t" => FileOp::Truncate(number(word) as u32),
                     "s" => FileOp::Sync { data_only: false },
+                    "p" => FileOp::Pause,
+                    "z" => FileOp::ExpectZeros(number(word) as u32),
                     _ => FileOp::Read,
                 };
                 let uses: Vec<FileOp> = uses.iter().map(read).collect();

@@ -70,12 +70,8 @@ impl World {
     /// outlived the good ones. A file that an interrupted rename was replacing may also regain a former name.
     pub fn may_come_back(&self, key: Key, value: Id) -> bool {
         let is_former_name = || self.is_remnant(value) && self.history.is_half_replaced(value);
-        let is_in_stale_shard =
-            || self.history.has_interrupted_truncation(key) && self.has_lost_shard_copy(key.inode());
         self.shape.is_replicated()
-            && (self.is_remnant(key.inode())
-                || is_in_stale_shard()
-                || matches!(key, Key::Name(..)) && is_former_name())
+            && (self.is_remnant(key.inode()) || matches!(key, Key::Name(..)) && is_former_name())
     }
 
     /// Whether a simulated inode may have lost its only copy that no changelog blames, so that self-heal has

@@ -272,14 +272,6 @@ impl History {
         self.writes(key).any(|(operation, _)| operation.is_disturbed)
     }
 
-    /// Whether a truncation that was to cut off the block `key` has failed, or its client has died.
-    pub fn has_interrupted_truncation(&self, key: Key) -> bool {
-        matches!(key, Key::Block(..))
-            && self
-                .writes(key)
-                .any(|(operation, value)| value == Value::Is(NOTHING) && !operation.is_certain())
-    }
-
     /// Whether a simulated power cut occurred while a write to this name, block or attribute was not yet
     /// durable.
     pub fn is_exposed(&self, key: Key) -> bool {

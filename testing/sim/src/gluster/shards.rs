@@ -60,20 +60,6 @@ pub fn internal_files(image: &Image) -> impl Iterator<Item = InternalFile<'_>> {
 }
 
 impl World {
-    /// Whether a brick has removed its copy of a shard of `file` that exists again.
-    pub fn has_lost_shard_copy(&self, file: Id) -> bool {
-        let shards = |image: &Image| -> Vec<Id> {
-            internal_files(image)
-                .filter(|it| it.file == file && it.index.is_some())
-                .map(|it| it.own)
-                .collect()
-        };
-        self.servers
-            .iter()
-            .flat_map(|server| server.disk.inspect(shards))
-            .any(|shard| self.has_lost_copy(shard))
-    }
-
     /// The shards and markers that belong to no file, or lie beyond its end.
     fn leaked(&self, bricks: usize, shard_bytes: u32) -> Vec<(usize, Id, Option<u32>)> {
         let mut sizes: BTreeMap<Id, u64> = BTreeMap::new();

@@ -28,6 +28,8 @@ pub(crate) enum Loc<'a> {
 pub(crate) struct LookupResult {
     pub attributes: Iatt,
     pub readable: Readable,
+    /// The largest size among the `readable` copies, which differ during and after an interrupted write.
+    pub longest: u64,
     /// Whether every brick of the replica set answered the LOOKUP and has the inode.
     pub(super) is_from_all: bool,
     /// For a directory, this subvolume's hash range.
@@ -360,7 +362,10 @@ impl Replicate {
             let sources = sources.map(|(at, reply)| (*at, &reply.xdata));
             requested = RequestedXattrs::new(self.requested_xattrs, sources, known == self.all());
         }
+        let sizes =
+            replies.iter().filter(|(at, _)| readable.data.contains(*at)).map(|(_, it)| it.body.pre.size);
         Ok(LookupResult {
+            longest: sizes.fold(contents.body.pre.size, u64::max),
             requested,
             attributes: Iatt { mode, uid, gid, ..contents.body.pre },
             readable,

@@ -1,9 +1,10 @@
-//! Deletes the shards of removed files in the background.
+//! Deletes in the background the shards of removed files, and those that a truncation has left.
 //!
 //! A client creates a marker before it removes a name, and holds the marker's ENTRYLK until the removal has
 //! ended. Any client may then take that lock and act on the marker, so the work of a dead client is finished.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -14,7 +15,9 @@ use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, ROOT};
 use uuid::Uuid;
 
+use super::file::SizeLock;
 use super::format::{FILE_SIZE, Geometry, MARKER_DIRECTORY, SHARD_DIRECTORY, marker_name};
+use super::shards::Removed;
 use super::state::FileState;
 use super::{Sharding, locked};
 use crate::Errno;
@@ -34,6 +37,23 @@ const BATCH_MAX: usize = 65_536;
 struct Removal {
     parent: Gfid,
     geometry: Geometry,
+}
+
+/// What has become of a marker.
+#[derive(Clone, Copy, Eq, PartialEq)]
+enum Outcome {
+    Done,
+    Postponed,
+    /// The file has a name, so its size decides which shards it keeps.
+    NeedsSize,
+}
+
+/// A marked file that has a name.
+#[derive(Clone, Copy)]
+enum Survivor<'a> {
+    Locked(&'a SizeLock<'a>),
+    /// Its size is unknown, so it keeps all shards.
+    Damaged,
 }
 
 /// The state of the background task.
@@ -77,12 +97,8 @@ impl Sharding {
         removed
     }
 
-    /// Creates or updates the marker of an open file that is unlinked, and is about to grow to `geometry`.
-    pub(super) async fn mark_unlinked(
-        self: &Arc<Self>,
-        file: &Inode,
-        geometry: Geometry,
-    ) -> Result<(), Errno> {
+    /// Creates or updates the marker of a file whose name or size may not lead to all the shards of `geometry`.
+    pub(super) async fn mark(self: &Arc<Self>, file: &Inode, geometry: Geometry) -> Result<(), Errno> {
         self.with_marker(file, geometry, async { Ok(()) }).await
     }
 
@@ -129,7 +145,7 @@ impl Sharding {
     }
 
     /// Acts on all markers and remembered removals. Returns whether none is left.
-    async fn delete_all(&self) -> Result<bool, Errno> {
+    async fn delete_all(self: &Arc<Self>) -> Result<bool, Errno> {
         let mut files: BTreeSet<Gfid> = locked(&self.deleter).removals.keys().copied().collect();
         let directory: Option<Arc<Inode>> = self.directory(MARKER_DIRECTORY, false).await?;
         let mut is_done: bool = true;
@@ -142,24 +158,50 @@ impl Sharding {
             is_done &= self.list(Arc::clone(directory), take).await.is_ok();
         }
         for file in files {
-            let name: String = marker_name(file);
-            let delete = Box::pin(self.delete(file, directory.as_deref()));
-            let deleted: Result<bool, Errno> = match &directory {
-                Some(directory) => {
-                    self.volume
-                        .with_entry_lock(&self.options.domain, (directory.gfid, name.as_bytes()), delete)
-                        .await
-                }
-                None => delete.await,
-            };
-            is_done &= self.check_directories(deleted) == Ok(true);
+            let mut outcome: Result<Outcome, Errno> =
+                self.delete_locked(file, directory.as_deref(), None).await;
+            if outcome == Ok(Outcome::NeedsSize) {
+                outcome = Box::pin(self.delete_beyond_size(file, directory.as_deref())).await;
+            }
+            is_done &= self.check_directories(outcome) == Ok(Outcome::Done);
         }
         Ok(is_done)
     }
 
-    /// Deletes the shards of `file` if it is gone, and its marker in `directory` unless that is still needed.
-    /// Returns false if it is.
-    async fn delete(&self, file: Gfid, directory: Option<&Inode>) -> Result<bool, Errno> {
+    /// Acts on the marker of a file that has a name. The size lock precedes the marker's, as in a removal.
+    async fn delete_beyond_size(
+        self: &Arc<Self>,
+        file: Gfid,
+        directory: Option<&Inode>,
+    ) -> Result<Outcome, Errno> {
+        let inode: Arc<Inode> = self.volume.find_file(file).await?;
+        let Some(sharded) = self.intact_file(&inode).await? else {
+            return self.delete_locked(file, directory, Some(Survivor::Damaged)).await;
+        };
+        let locked: SizeLock<'_> = sharded.lock().await?;
+        let outcome = self.delete_locked(file, directory, Some(Survivor::Locked(&locked))).await;
+        sharded.unlock(locked, Ok(())).await?;
+        outcome
+    }
+
+    async fn delete_locked(
+        &self,
+        file: Gfid,
+        directory: Option<&Inode>,
+        survivor: Option<Survivor<'_>>,
+    ) -> Result<Outcome, Errno> {
+        let (name, delete) = (marker_name(file), Box::pin(self.delete(file, directory, survivor)));
+        let Some(directory) = directory else { return delete.await };
+        self.volume.with_entry_lock(&self.options.domain, (directory.gfid, name.as_bytes()), delete).await
+    }
+
+    /// Deletes the shards that `file` no longer has, and its marker in `directory` unless that is still needed.
+    async fn delete(
+        &self,
+        file: Gfid,
+        directory: Option<&Inode>,
+        survivor: Option<Survivor<'_>>,
+    ) -> Result<Outcome, Errno> {
         let (root, name): (&Caller<'_>, String) = (&Caller::default(), marker_name(file));
         let removal: Option<Removal> = locked(&self.deleter).removals.get(&file).copied();
         let mut geometry: Option<Geometry> = removal.map(|removal| removal.geometry);
@@ -168,38 +210,54 @@ impl Sharding {
         {
             let Ok(Some(marked)) = self.decode(&marker.requested_xattrs()) else {
                 report_damaged_marker(&name);
-                return Ok(true);
+                return Ok(Outcome::Done);
             };
             geometry = geometry.into_iter().chain([marked]).max_by_key(|geometry| geometry.size);
         }
-        let Some(geometry) = geometry else { return Ok(true) };
+        let Some(geometry) = geometry else { return Ok(Outcome::Done) };
         // Self-heal may bring a file back from a disconnected brick, unless its removal was acknowledged.
         let is_gone = |presence: Presence| {
             presence == Presence::Absent || presence == Presence::Unseen && removal.is_some()
         };
         match self.volume.presence(file).await? {
-            Presence::Linked => {}
+            Presence::Linked => match survivor {
+                None => return Ok(Outcome::NeedsSize),
+                Some(Survivor::Damaged) => {}
+                Some(Survivor::Locked(locked)) => {
+                    let beyond: Range<u64> = locked.base.geometry.shards().end..geometry.shards().end;
+                    self.volume.check_file_lock(&locked.lock)?;
+                    let removed: Removed = self.remove_healed_shards(file, beyond).await?;
+                    self.sync_removal(&removed).await?;
+                    if !removed.kept.is_empty() {
+                        return Ok(Outcome::Postponed);
+                    }
+                }
+            },
             presence if is_gone(presence) => {
                 // A power failure must not bring the file back without its shards.
                 let parent: Option<Gfid> = removal.map(|removal| removal.parent);
                 self.volume.flush_directory(parent.or(directory.map(|it| it.gfid)).unwrap_or(ROOT)).await?;
                 // The first search can have missed a file that migrated between two replies.
                 if !is_gone(self.volume.presence(file).await?) {
-                    return Ok(false);
+                    return Ok(Outcome::Postponed);
                 }
-                if self.remove_shards(file, geometry.shards()).await?.is_some()
-                    && let Some(shards) = self.directory(SHARD_DIRECTORY, false).await?
-                {
-                    self.volume.sync_directory(&shards).await?;
-                }
+                self.sync_removal(&self.remove_shards(file, geometry.shards()).await?).await?;
             }
-            _ => return Ok(false),
+            _ => return Ok(Outcome::Postponed),
         }
         if let Some(directory) = directory {
             optional(self.volume.unlink(root, directory, name.as_bytes()).await)?;
         }
         locked(&self.deleter).removals.remove(&file);
-        Ok(true)
+        Ok(Outcome::Done)
+    }
+
+    /// Makes a removal of shards durable, before the marker that leads to them goes.
+    async fn sync_removal(&self, removed: &Removed) -> Result<(), Errno> {
+        match self.directory(SHARD_DIRECTORY, false).await? {
+            Some(shards) if removed.blocks.is_some() => self.volume.sync_directory(&shards).await,
+            _ => Ok(()),
+        }
     }
 }
 

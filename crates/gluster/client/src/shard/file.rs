@@ -178,19 +178,38 @@ impl<'a> ShardedFile<'a> {
 
     /// Stores the size that `size` computes from the current one, and the delayed change of the block count.
     pub(super) async fn store_size(&self, base: &mut Base, size: impl Fn(u64) -> u64) -> Result<(), Errno> {
+        self.store(base, |old| Geometry { size: size(old.size), ..old }).await
+    }
+
+    /// Announces that data beyond the size is about to be cut off.
+    pub(super) async fn count_cut(&self, locked: &mut SizeLock<'_>) -> Result<(), Errno> {
+        self.store(&mut locked.base, |old| Geometry { cuts: old.cuts.wrapping_add(1), ..old }).await
+    }
+
+    async fn store(&self, base: &mut Base, change: impl Fn(Geometry) -> Geometry) -> Result<(), Errno> {
         let gained: i64 = self.state.delayed().blocks;
         let update = |xattrs: &RequestedXattrs| {
-            let old: Geometry = self.sharding.decode(xattrs).ok().flatten().ok_or(Errno::IO)?;
-            let size: u64 = size(old.size);
-            let blocks: u64 = if size == 0 { 0 } else { old.blocks.saturating_add_signed(gained) };
-            Ok(Geometry { size, blocks, ..old }.counters())
+            let new: Geometry = change(self.sharding.decode(xattrs).ok().flatten().ok_or(Errno::IO)?);
+            let blocks: u64 = if new.size == 0 { 0 } else { new.blocks.saturating_add_signed(gained) };
+            Ok(Geometry { blocks, ..new }.counters())
         };
-        let [size, _, blocks, _] =
+        let [size, cuts, blocks, _] =
             self.volume.update_counters((self.inode, &base.inspection), FILE_SIZE, update).await?;
-        base.geometry = Geometry { blocks, ..Geometry::new(self.hint.block_size, size) };
+        base.geometry = Geometry { blocks, cuts, ..Geometry::new(self.hint.block_size, size) };
         self.state.note_stored(Delayed { blocks: gained, mtime: None });
         self.state.set_storage(Storage::Sharded(base.geometry));
         Ok(())
+    }
+
+    /// Whether the file certainly has a name, whose removal will take the size lock. The link count does not show
+    /// that: it may come from a brick that has missed the removal.
+    async fn is_named(&self, base: &Base) -> bool {
+        let has_name: Result<bool, Errno> = match base.geometry.shards().is_empty() {
+            _ if base.inspection.attributes.nlink == 0 => Ok(false),
+            true => self.volume.keeps_name_after_renames(self.inode).await,
+            false => self.volume.keeps_name(self.inode).await,
+        };
+        has_name == Ok(true)
     }
 
     /// Raises the size to at least `size`.
@@ -200,10 +219,10 @@ impl<'a> ShardedFile<'a> {
             return Ok(());
         }
         let last: u64 = size / old.block_size;
-        if locked.base.inspection.attributes.nlink == 0 && last >= old.shards().end {
+        if last >= old.shards().end && !Box::pin(self.is_named(&locked.base)).await {
             // Nothing else leads to the new shards of a file that is already unlinked.
             let end: u64 = (last + 1).saturating_mul(old.block_size).min(super::format::FILE_SIZE_MAX);
-            Box::pin(self.sharding.mark_unlinked(self.inode, Geometry::new(old.block_size, end))).await?;
+            Box::pin(self.sharding.mark(self.inode, Geometry::new(old.block_size, end))).await?;
         }
         self.store_size(&mut locked.base, |old| old.max(size)).await
     }

@@ -10,7 +10,8 @@ use crate::replicate::RequestedXattrs;
 
 /// A big-endian 64-bit number that never changes.
 const BLOCK_SIZE: &str = "trusted.glusterfs.shard.block-size";
-/// Four big-endian 64-bit counters: the size, zero, the number of allocated 512-byte blocks, and zero.
+/// Four big-endian 64-bit counters: the size, [`Geometry::cuts`], the number of allocated 512-byte blocks, and
+/// zero. Upstream ignores the second.
 pub(super) const FILE_SIZE: &str = "trusted.glusterfs.shard.file-size";
 pub(crate) const XATTRS: [&str; 2] = [BLOCK_SIZE, FILE_SIZE];
 
@@ -66,6 +67,9 @@ pub(super) struct Geometry {
     /// The size that all replicas are known to record at least.
     pub agreed_size: u64,
     pub blocks: u64,
+    /// How often data beyond the size has been cut off. A write that takes no lock may be that data, if it has
+    /// relied on a size from before the count rose.
+    pub cuts: u64,
 }
 
 /// What is wrong with a file's xattrs.
@@ -84,7 +88,7 @@ fn words<const N: usize>(key: &'static str, value: &[u8]) -> Result<[u64; N], Da
 
 impl Geometry {
     pub const fn new(block_size: u64, size: u64) -> Self {
-        Self { block_size, size, agreed_size: size, blocks: 0 }
+        Self { block_size, size, agreed_size: size, blocks: 0, cuts: 0 }
     }
 
     /// Decodes a regular file's xattrs. Returns `None` if it has none, because it was created while sharding was
@@ -98,12 +102,14 @@ impl Geometry {
             }
         }
         let mut largest: Option<(u64, u64)> = None;
+        let mut cuts: u64 = 0;
         let mut agreed_size: u64 = if xattrs.is_complete() { u64::MAX } else { 0 };
         for (_, value) in xattrs.values(FILE_SIZE) {
             let found: Option<[u64; 4]> = value.map(|value| words(FILE_SIZE, value)).transpose()?;
             // Upstream's count of blocks can drift below zero.
             largest = largest.max(found.map(|[size, _, blocks, _]| (size, (blocks as i64).max(0) as u64)));
             agreed_size = agreed_size.min(found.map_or(0, |[size, ..]| size));
+            cuts = cuts.max(found.map_or(0, |[_, cuts, ..]| cuts));
         }
         match (block_size, largest) {
             (None, None) => Ok(None),
@@ -111,13 +117,13 @@ impl Geometry {
             (Some(_), None) => Err(Damage::Missing(FILE_SIZE)),
             (Some(_), Some((size, _))) if size > FILE_SIZE_MAX => Err(Damage::Invalid(FILE_SIZE)),
             (Some(block_size), Some((size, blocks))) => {
-                Ok(Some(Self { block_size, size, agreed_size, blocks }))
+                Ok(Some(Self { block_size, size, agreed_size, blocks, cuts }))
             }
         }
     }
 
     pub const fn counters(&self) -> [u64; 4] {
-        [self.size, 0, self.blocks, 0]
+        [self.size, self.cuts, self.blocks, 0]
     }
 
     /// The xdata that gives a new file these xattrs.

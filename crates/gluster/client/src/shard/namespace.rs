@@ -37,6 +37,7 @@ impl Sharding {
         if inode.kind == FILE
             && let Storage::Sharded(geometry) = self.learn(&inode, &inode.requested_xattrs(), path)
         {
+            inode.set_name(parent.gfid, name);
             attributes = FileState::of(&inode).attributes(attributes, &geometry);
         }
         Ok((inode, attributes))
@@ -68,6 +69,7 @@ impl Sharding {
             let (handle, attributes) =
                 self.volume.create_new(caller, parent, name, flags & !O_APPEND, mode, xdata).await?;
             handle.withhold_flags(flags & O_APPEND);
+            handle.inode.set_name(parent.gfid, name);
             FileState::of(&handle.inode).note_created(geometry);
             Ok((handle, Iatt { blocks: 0, ..attributes }))
         };
@@ -95,6 +97,7 @@ impl Sharding {
         let geometry: Geometry = Geometry::new(self.options.block_size, 0);
         let (inode, attributes) =
             self.volume.mknod_with(caller, parent, name, dev, mode, &geometry.xdata()).await?;
+        inode.set_name(parent.gfid, name);
         FileState::of(&inode).note_created(geometry);
         Ok((inode, attributes))
     }
@@ -134,7 +137,7 @@ impl Sharding {
         Ok(handle)
     }
 
-    /// A create takes no lock, so a rename can replace a new file without knowing of it. Its writer then has to
+    /// Upstream's client can replace a file that has grown since its rename looked it up. The writer then has to
     /// create the marker.
     async fn mark_if_replaced(self: &Arc<Self>, handle: &Handle) -> Result<(), Errno> {
         let state: &FileState = FileState::of(&handle.inode);
@@ -146,7 +149,7 @@ impl Sharding {
         if base.inspection.attributes.nlink > 0 {
             Ok(())
         } else {
-            self.mark_unlinked(&handle.inode, base.geometry).await
+            self.mark(&handle.inode, base.geometry).await
         }
     }
 

@@ -69,6 +69,15 @@ impl ShardCache {
     }
 }
 
+/// The outcome of removing a range of shards.
+#[derive(Default)]
+pub(super) struct Removed {
+    /// How many 512-byte blocks the removed shards had, or `None` if there were none.
+    pub blocks: Option<u64>,
+    /// The indices of the shards that were not removed.
+    pub kept: Vec<u64>,
+}
+
 /// The first error among the results of operations that ran in parallel, or all their values.
 pub(super) fn all<T>(results: Vec<Result<T, Errno>>) -> Result<Vec<T>, Errno> {
     results.into_iter().collect()
@@ -192,28 +201,47 @@ impl Sharding {
         Ok(found)
     }
 
-    /// Removes a file's shards with indices in `range`. Returns how many 512-byte blocks they had, or `None` if
-    /// there were no shards.
-    pub(super) async fn remove_shards(&self, file: Gfid, range: Range<u64>) -> Result<Option<u64>, Errno> {
-        let mut freed: Option<u64> = None;
-        for batch in self.candidates(file, range).await?.rchunks(self.options.deletion_rate.get()) {
-            let removed = all(join_all(batch.iter().map(|index| self.remove_shard(file, *index))).await)?;
-            freed = removed.into_iter().flatten().chain(freed).reduce(u64::saturating_add);
-        }
-        Ok(freed)
+    /// Removes the shards with indices in `range` of a file that is gone.
+    pub(super) async fn remove_shards(&self, file: Gfid, range: Range<u64>) -> Result<Removed, Errno> {
+        self.remove_range(file, range, false).await
     }
 
-    async fn remove_shard(&self, file: Gfid, index: u64) -> Result<Option<u64>, Errno> {
+    /// Removes the shards with indices in `range` of a file that stays, except those that need healing. If the
+    /// removal of such a shard were interrupted, it could take the good copies and leave a stale one.
+    pub(super) async fn remove_healed_shards(&self, file: Gfid, range: Range<u64>) -> Result<Removed, Errno> {
+        self.remove_range(file, range, true).await
+    }
+
+    async fn remove_range(&self, file: Gfid, range: Range<u64>, only_healed: bool) -> Result<Removed, Errno> {
+        let mut total: Removed = Removed::default();
+        for batch in self.candidates(file, range).await?.rchunks(self.options.deletion_rate.get()) {
+            let removals = batch.iter().map(|index| self.remove_shard(file, *index, only_healed));
+            for Removed { blocks, kept } in all(join_all(removals).await)? {
+                total.blocks = total.blocks.into_iter().chain(blocks).reduce(u64::saturating_add);
+                total.kept.extend(kept);
+            }
+        }
+        Ok(total)
+    }
+
+    async fn remove_shard(&self, file: Gfid, index: u64, only_healed: bool) -> Result<Removed, Errno> {
         locked(&self.cache).shards.pop(&(file, index));
-        let Some((shard, attributes)) = self.lookup_shard(file, index).await? else { return Ok(None) };
-        let Some(directory) = self.directory(SHARD_DIRECTORY, false).await? else { return Ok(None) };
+        let Some((shard, attributes)) = self.lookup_shard(file, index).await? else {
+            return Ok(Removed::default());
+        };
+        let Some(directory) = self.directory(SHARD_DIRECTORY, false).await? else {
+            return Ok(Removed::default());
+        };
         // The post-op would fail once the shard is gone.
         self.volume.release_eager_lock_of(&shard).await;
+        if only_healed && optional(self.volume.is_healed(&shard).await)? == Some(false) {
+            return Ok(Removed { blocks: None, kept: vec![index] });
+        }
         let removed =
             self.volume.unlink(&Caller::default(), &directory, shard_name(file, index).as_bytes()).await;
         match removed {
-            Err(Errno::NOENT) => Ok(None),
-            removed => removed.map(|()| Some(attributes.blocks)),
+            Err(Errno::NOENT) => Ok(Removed::default()),
+            removed => removed.map(|()| Removed { blocks: Some(attributes.blocks), kept: Vec::new() }),
         }
     }
 }
@@ -305,7 +333,7 @@ impl ShardedFile<'_> {
     }
 
     /// Looks up a shard by name. Fails with EIO if it cannot be a block of this file.
-    pub(super) async fn lookup_shard(&self, index: u64) -> Result<Option<(Arc<Inode>, Iatt)>, Errno> {
+    async fn lookup_shard(&self, index: u64) -> Result<Option<(Arc<Inode>, Iatt)>, Errno> {
         let found: Option<(Arc<Inode>, Iatt)> = self.sharding.lookup_shard(self.inode.gfid, index).await?;
         let damage: &str = match &found {
             Some((inode, _)) if inode.kind != FILE => "it is not a regular file",

@@ -11,6 +11,7 @@ use super::file::Base;
 use super::format::{Geometry, SHARD_DIRECTORY};
 use super::shards::{PARALLEL_MAX, all};
 use super::state::{Delayed, FileState, Storage, Unsynced};
+use super::write::BlockChange;
 use super::{ShardedFile, Sharding, locked};
 use crate::inode::Inode;
 use crate::volume::DataChange;
@@ -93,7 +94,8 @@ impl ShardedFile<'_> {
         }
         let _turn: MutexGuard<'_, ()> = self.state.syncing.lock().await;
         // The size is an xattr, which fdatasync(2) would leave out.
-        let base = self.on_block(caller, 0, &DataChange::Sync { data_only: false });
+        let sync: BlockChange<'_> = BlockChange::if_present(DataChange::Sync { data_only: false });
+        let base = self.on_block(caller, 0, &sync);
         let (base, shards) = join(base, self.sync_shards(self.state.take_unsynced(), data_only)).await;
         base.and(shards.inspect_err(|_| self.state.note_sync_failed()))
     }
@@ -104,8 +106,8 @@ impl ShardedFile<'_> {
         } else {
             self.sharding.candidates(self.inode.gfid, self.base().await?.geometry.shards()).await?
         };
-        let (root, sync): (&Caller<'_>, &DataChange<'_>) =
-            (&Caller::default(), &DataChange::Sync { data_only });
+        let (root, sync): (&Caller<'_>, &BlockChange<'_>) =
+            (&Caller::default(), &BlockChange::if_present(DataChange::Sync { data_only }));
         for batch in indices.chunks(PARALLEL_MAX) {
             all(join_all(batch.iter().map(|index| self.on_block(root, *index, sync))).await)?;
         }

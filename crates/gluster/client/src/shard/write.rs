@@ -1,4 +1,4 @@
-//! Writes, fallocate and truncation of a sharded file.
+//! Writes and fallocate on a sharded file.
 
 use std::ops::Range;
 
@@ -11,7 +11,6 @@ use super::ShardedFile;
 use super::file::{Base, SizeLock};
 use super::format::{FILE_SIZE_MAX, Piece, SHARD_DIRECTORY, indices, pieces};
 use super::shards::{BlockOperation, PARALLEL_MAX, all};
-use super::state::Delayed;
 use crate::handle::{O_APPEND, O_DSYNC};
 use crate::volume::{DataChange, DataTarget};
 use crate::{Allocation, Errno, Volume};
@@ -20,36 +19,29 @@ use crate::{Allocation, Errno, Volume};
 /// first.
 const APPENDED_BYTES_MAX: u32 = 4 << 20;
 
-/// A change that creates its shard if that is missing. The caller holds the size lock, or else a concurrent
-/// truncation could leave the shard beyond the end of the file.
-struct Creating<'a>(DataChange<'a>);
+/// A change of one block.
+pub(super) struct BlockChange<'a> {
+    change: DataChange<'a>,
+    /// A missing shard is created. The caller then holds the size lock, or else a concurrent truncation could leave
+    /// the shard beyond the end of the file.
+    creates: bool,
+}
 
-impl BlockOperation for Creating<'_> {
-    type Output = PrePost;
-
-    fn creates(&self) -> bool {
-        true
+impl<'a> BlockChange<'a> {
+    pub(super) const fn if_present(change: DataChange<'a>) -> Self {
+        Self { change, creates: false }
     }
 
-    async fn run(
-        &self,
-        volume: &Volume,
-        caller: &Caller<'_>,
-        target: DataTarget<'_>,
-    ) -> Result<PrePost, Errno> {
-        self.0.run(volume, caller, target).await
-    }
-
-    fn shows_removal(done: &PrePost) -> bool {
-        DataChange::shows_removal(done)
+    const fn creating(change: DataChange<'a>) -> Self {
+        Self { change, creates: true }
     }
 }
 
-impl BlockOperation for DataChange<'_> {
+impl BlockOperation for BlockChange<'_> {
     type Output = PrePost;
 
     fn creates(&self) -> bool {
-        false
+        self.creates
     }
 
     async fn run(
@@ -58,7 +50,7 @@ impl BlockOperation for DataChange<'_> {
         caller: &Caller<'_>,
         target: DataTarget<'_>,
     ) -> Result<PrePost, Errno> {
-        volume.change_data(caller, target, *self, true).await
+        volume.change_data(caller, target, self.change, true).await
     }
 
     fn shows_removal(done: &PrePost) -> bool {
@@ -68,7 +60,7 @@ impl BlockOperation for DataChange<'_> {
 
 /// What a change has done to a block.
 #[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
-enum Changed {
+pub(super) enum Changed {
     /// The shard does not exist.
     Nothing,
     Lengthened,
@@ -94,22 +86,22 @@ impl<'a> Contents<'a> {
     }
 }
 
-fn range_at(offset: u64, length: u64) -> Result<Range<u64>, Errno> {
+pub(super) fn range_at(offset: u64, length: u64) -> Result<Range<u64>, Errno> {
     Ok(offset..offset.checked_add(length).filter(|end| *end <= FILE_SIZE_MAX).ok_or(Errno::FBIG)?)
 }
 
 impl ShardedFile<'_> {
-    fn now(&self) -> (i64, u32) {
+    pub(super) fn now(&self) -> (i64, u32) {
         let (s, nsec): (u64, u32) = self.volume.transport().now();
         (s as i64, nsec)
     }
 
     /// Changes one block.
-    async fn change_block(
+    pub(super) async fn change_block(
         &self,
         caller: &Caller<'_>,
         index: u64,
-        change: impl BlockOperation<Output = PrePost>,
+        change: BlockChange<'_>,
     ) -> Result<Changed, Errno> {
         let Some((_, PrePost { pre, post })) = self.on_block(caller, index, &change).await? else {
             return Ok(Changed::Nothing);
@@ -120,11 +112,11 @@ impl ShardedFile<'_> {
 
     /// Applies a change to each piece of a range that lies in blocks which the size already reaches. Returns the
     /// least that any block has done.
-    async fn fill<O: BlockOperation<Output = PrePost>>(
+    async fn fill<'c>(
         &self,
         caller: &Caller<'_>,
         range: &Range<u64>,
-        change: impl Fn(Piece) -> O,
+        change: impl Fn(Piece) -> BlockChange<'c>,
     ) -> Result<Changed, Errno> {
         let change = |piece: Piece| self.change_block(caller, piece.index, change(piece));
         let (mut pieces, mut least) =
@@ -150,14 +142,18 @@ impl ShardedFile<'_> {
             let _ = Box::pin(self.sharding.directory(SHARD_DIRECTORY, true)).await;
         }
         self.volume.check_file_lock(&locked.lock)?;
+        let size: u64 = locked.base.geometry.size;
+        if range.start > size || range.end > size && matches!(contents, Contents::Space(_)) {
+            Box::pin(self.cut_leftovers(caller, locked)).await?;
+        }
         if let Contents::Space(_) = contents {
             self.grow(locked, (range.end - 1) / block_size * block_size).await?;
-            self.fill(caller, range, |piece| Creating(contents.of(piece))).await?;
+            self.fill(caller, range, |piece| BlockChange::creating(contents.of(piece))).await?;
         } else {
             // In order, so that the size never covers bytes that are still to be written.
             for piece in pieces(range.clone(), block_size) {
                 self.grow(locked, piece.index * block_size).await?;
-                self.change_block(caller, piece.index, Creating(contents.of(piece))).await?;
+                self.change_block(caller, piece.index, BlockChange::creating(contents.of(piece))).await?;
             }
         }
         self.grow(locked, range.end).await?;
@@ -173,12 +169,17 @@ impl ShardedFile<'_> {
     ) -> Result<Iatt, Errno> {
         let mut is_filled: bool = false;
         if range.end <= self.hint.agreed_size {
-            let (changed, base): (Result<Changed, Errno>, Result<Base, Errno>) =
-                join(self.fill(caller, &range, |piece| contents.of(piece)), self.base()).await;
+            let (changed, base): (Result<Changed, Errno>, Result<Base, Errno>) = join(
+                self.fill(caller, &range, |piece| BlockChange::if_present(contents.of(piece))),
+                self.base(),
+            )
+            .await;
             self.start_timer();
             self.release_if_contended().await;
             let (changed, base): (Changed, Base) = (changed?, base?);
-            is_filled = changed != Changed::Nothing && range.end <= base.geometry.agreed_size;
+            is_filled = changed != Changed::Nothing
+                && range.end <= base.geometry.agreed_size
+                && base.geometry.cuts == self.hint.cuts;
             // A block that grows may just have been cut by a truncation that has yet to store the size.
             if is_filled && changed == Changed::InPlace {
                 return Ok(self.attributes_of(&base));
@@ -265,7 +266,8 @@ impl ShardedFile<'_> {
         }
         let block_size: u64 = self.hint.block_size;
         let punch = |index: &u64| {
-            self.change_block(caller, *index, Contents::Space(what).of(Piece::of(&range, block_size, *index)))
+            let change: DataChange<'_> = Contents::Space(what).of(Piece::of(&range, block_size, *index));
+            self.change_block(caller, *index, BlockChange::if_present(change))
         };
         for batch in
             self.sharding.candidates(self.inode.gfid, indices(&range, block_size)).await?.chunks(PARALLEL_MAX)
@@ -274,47 +276,5 @@ impl ShardedFile<'_> {
         }
         self.start_timer();
         Ok(())
-    }
-
-    pub async fn truncate(&self, caller: &Caller<'_>, size: u64) -> Result<Iatt, Errno> {
-        range_at(size, 0)?;
-        let mut locked: SizeLock<'_> = self.lock().await?;
-        let done: Result<(), Errno> = self.resize(caller, &mut locked, size).await;
-        // Cutting the base file has changed its times, and the kernel caches the attributes that are returned.
-        if let Ok(base) = self.base().await {
-            locked.base = base;
-        }
-        self.unlock(locked, done).await
-    }
-
-    async fn resize(&self, caller: &Caller<'_>, locked: &mut SizeLock<'_>, size: u64) -> Result<(), Errno> {
-        let Base { geometry: old, inspection } = &locked.base;
-        let (index, length): (u64, u64) = (size / old.block_size, size % old.block_size);
-        self.state.delay(Delayed { blocks: 0, mtime: Some(self.now()) });
-        let beyond: Range<u64> = size.div_ceil(old.block_size).max(1)..old.shards().end;
-        if !beyond.is_empty() {
-            self.state.note_removals();
-            let freed: u64 = self.sharding.remove_shards(self.inode.gfid, beyond).await?.unwrap_or_default();
-            self.state.delay(Delayed { blocks: (freed as i64).wrapping_neg(), mtime: None });
-        }
-        // A failed write can have left data beyond the size, in the block in which the file ends. It may
-        // have reached only a replica other than the one whose length is known.
-        let is_cut: bool = match index {
-            0 => size <= old.size || inspection.attributes.size > length,
-            _ if length == 0 || index >= old.shards().end => false,
-            _ => {
-                size <= old.size
-                    || self.lookup_shard(index).await?.is_some_and(|(_, found)| found.size > length)
-            }
-        };
-        if is_cut {
-            self.change_block(caller, index, DataChange::Truncate(length)).await?;
-        }
-        self.volume.check_file_lock(&locked.lock)?;
-        if size > locked.base.geometry.size {
-            self.grow(locked, size).await
-        } else {
-            self.store_size(&mut locked.base, |_| size).await
-        }
     }
 }

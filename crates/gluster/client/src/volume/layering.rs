@@ -21,7 +21,9 @@ use crate::brick_set::BrickSet;
 use crate::handle::Fds;
 use crate::inode::Inode;
 use crate::layout::LINK;
-use crate::replicate::{HeldLocks, Loc, Lock, LookupResult, Replicate, Replies, RequestedXattrs, is_link};
+use crate::replicate::{
+    HeldLocks, Loc, Lock, LookupResult, Readable, Replicate, Replies, RequestedXattrs, is_link,
+};
 use crate::transport::Transport;
 
 /// The XATTROP operation that adds arrays of big-endian 64-bit numbers (`GF_XATTROP_ADD_ARRAY64`).
@@ -51,6 +53,8 @@ impl Expected {
 pub(crate) struct Inspection {
     pub attributes: Iatt,
     pub xattrs: RequestedXattrs,
+    /// The length of the longest copy that is not blamed. An interrupted write may have reached only that one.
+    pub longest: u64,
     /// The descriptors through which the file was reached, if it is unlinked.
     fds: Option<Fds>,
 }
@@ -109,9 +113,10 @@ impl Volume {
     /// Reads a file's attributes and requested xattrs. Under a lease this needs no call.
     pub(crate) async fn inspect(&self, inode: &Inode) -> Result<Inspection, Errno> {
         let look = async |at: usize| {
-            let LookupResult { attributes, requested, .. } = self.lookup_file(at, inode.gfid, None).await?;
+            let LookupResult { attributes, requested, longest, .. } =
+                self.lookup_file(at, inode.gfid, None).await?;
             Ok((
-                Inspection { attributes: attributes.clone(), xattrs: requested, fds: None },
+                Inspection { attributes: attributes.clone(), xattrs: requested, longest, fds: None },
                 Some(attributes),
             ))
         };
@@ -125,7 +130,43 @@ impl Volume {
             // The descriptors refer to the emptied source of a migration.
             return Err(Errno::STALE);
         }
-        Ok(Inspection { attributes: found.attributes, xattrs: found.requested, fds: Some(fds) })
+        Ok(Inspection {
+            attributes: found.attributes,
+            xattrs: found.requested,
+            longest: found.longest,
+            fds: Some(fds),
+        })
+    }
+
+    /// Finds a file by its gfid.
+    pub(crate) async fn find_file(&self, gfid: Gfid) -> Result<Arc<Inode>, Errno> {
+        Ok(self.search(&Caller::default(), Loc::Inode(gfid)).await?.0)
+    }
+
+    /// Whether every replica of a file is connected and good.
+    pub(crate) async fn is_healed(&self, inode: &Inode) -> Result<bool, Errno> {
+        let subvolume: &Replicate = &self.subvolumes[inode.subvolume()];
+        let readable: Readable = subvolume.readable(inode).await?;
+        Ok(readable.data == subvolume.data_bricks() && readable.metadata.len() == subvolume.replica_count())
+    }
+
+    /// Whether a file still has the name under which this client last saw it.
+    pub(crate) async fn keeps_name(&self, inode: &Inode) -> Result<bool, Errno> {
+        let Some((parent, name)) = inode.name() else { return Ok(false) };
+        self.inode_on(inode.subvolume(), inode.gfid).has_name(parent, &name).await
+    }
+
+    /// Like [`Self::keeps_name`], but first waits for a rename that is in progress. A create takes no namespace
+    /// lock, so that rename may replace the file without knowing of it.
+    pub(crate) async fn keeps_name_after_renames(&self, inode: &Inode) -> Result<bool, Errno> {
+        let Some((parent, name)) = inode.name() else { return Ok(false) };
+        let root: &Caller<'_> = &Caller::default();
+        let directory: Arc<Inode> = match self.inodes.find(&parent) {
+            Some(directory) => directory,
+            None => self.lookup_directory(root, Loc::Inode(parent), parent).await?.0,
+        };
+        let hashed: usize = self.entry(root, &directory, &name).await?.hashed;
+        self.with_namespace_lock(hashed, (parent, &name), self.keeps_name(inode)).await
     }
 
     /// Locks a whole file in `domain`, and inspects it under the lock.

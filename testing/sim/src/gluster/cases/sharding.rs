@@ -57,3 +57,54 @@ fn a_truncation_of_an_unlinked_open_file_succeeds_or_has_no_effect() {
         "c0 Write a w0; c0 Write a w0 r r r r r r r r r r r r &; c1 Truncate a &; c1 Unlink a",
     );
 }
+
+#[test]
+fn an_interrupted_truncation_keeps_the_only_good_copy_of_a_shard() {
+    check(
+        &sharded(1, Replication::Arbiter),
+        "c0 Write a w1; cut b1; c0 Write a w1; mend; within 12: kill c0; c0 Write a t1",
+    );
+}
+
+#[test]
+fn a_shard_that_a_truncation_has_only_emptied_is_removed_later() {
+    check(
+        &sharded(1, Replication::Arbiter),
+        "c0 Write a w1 w2; cut b1; c0 Write a w1; within 20: kill c0; c0 Write a t0",
+    );
+}
+
+#[test]
+fn a_rename_over_a_new_file_leaves_no_shard_of_a_dead_writer() {
+    check(
+        &sharded(1, Replication::Single),
+        "c0 Write a w0; c0 Rename a b &; until c0>b0 EntryLk &; until c0>b0 Lookup #0/b &; stall c0 b0 &
+         c1 Write b w1 &; until c1>b0 Write &; kill c1",
+    );
+}
+
+#[test]
+fn a_removed_file_that_a_stale_brick_still_has_leaves_no_shard() {
+    check(
+        &sharded(1, Replication::Three),
+        "c1 Write a; cut b0 c0; c1 Write a p w1 &; until c1>b0 Open &; c0 Unlink a",
+    );
+}
+
+#[test]
+fn a_file_does_not_grow_over_the_data_of_a_failed_write() {
+    let shape = Shape { shard_bytes: Some(8), ..volume(1, Replication::Single) };
+    check(&shape, "c0 Write a w0; on c0>b0 Write: kill c0; c0 Write a w1; c1 Write a t2 z1");
+    check(&shape, "c0 Write a w0; on c0>b0 Write: kill c0; c0 Write a w1; c1 Write a w2 z1");
+    check(
+        &sharded(1, Replication::Three),
+        "c0 Write a w0; on Write #3: kill c0; c0 Write a w1; c1 Write a t3 z1",
+    );
+}
+
+#[test]
+fn a_write_beyond_a_truncation_is_not_taken_for_a_failed_one() {
+    let shape = Shape { shard_bytes: Some(6), ..volume(2, Replication::Single) };
+    check(&shape, "c0 Write a w2 p w2 &; until Write &; c1 Write a t2 p p t3 &; until to 2 &; stall c0 b0");
+    check(&shape, "c0 Write a w2 p w2 &; until Write &; c1 Write a t2 p p t3 &; until to 2 &; stall c0 b1");
+}

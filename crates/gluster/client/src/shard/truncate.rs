@@ -1,0 +1,112 @@
+//! Truncates a sharded file, and removes the data that lies beyond its size.
+
+use std::ops::Range;
+
+use futures_util::future::join_all;
+use gluster_format::iatt::Iatt;
+use gluster_format::rpc::Caller;
+
+use super::ShardedFile;
+use super::file::SizeLock;
+use super::format::Geometry;
+use super::shards::{BlockOperation, PARALLEL_MAX, Removed, all};
+use super::state::Delayed;
+use super::write::{BlockChange, range_at};
+use crate::volume::{DataChange, DataTarget};
+use crate::{Errno, Volume};
+
+/// Finds the length of a block's longest copy.
+struct Measure;
+
+impl BlockOperation for Measure {
+    type Output = u64;
+
+    fn creates(&self) -> bool {
+        false
+    }
+
+    async fn run(&self, volume: &Volume, _: &Caller<'_>, target: DataTarget<'_>) -> Result<u64, Errno> {
+        Ok(volume.inspect(target.0).await?.longest)
+    }
+}
+
+impl ShardedFile<'_> {
+    pub async fn truncate(&self, caller: &Caller<'_>, size: u64) -> Result<Iatt, Errno> {
+        range_at(size, 0)?;
+        let mut locked: SizeLock<'_> = self.lock().await?;
+        let done: Result<(), Errno> = self.resize(caller, &mut locked, size).await;
+        // Cutting the base file has changed its times, and the kernel caches the attributes that are returned.
+        if let Ok(base) = self.base().await {
+            locked.base = base;
+        }
+        self.unlock(locked, done).await
+    }
+
+    async fn resize(&self, caller: &Caller<'_>, locked: &mut SizeLock<'_>, size: u64) -> Result<(), Errno> {
+        let old: Geometry = locked.base.geometry;
+        self.state.delay(Delayed { blocks: 0, mtime: Some(self.now()) });
+        if size > old.size {
+            self.cut_leftovers(caller, locked).await?;
+            return self.grow(locked, size).await;
+        }
+        let beyond: Range<u64> = size.div_ceil(old.block_size).max(1)..old.shards().end;
+        if !beyond.is_empty() {
+            Box::pin(self.discard_shards(caller, old, beyond)).await?;
+        }
+        let (index, length): (u64, u64) = (size / old.block_size, size % old.block_size);
+        if index == 0 || length > 0 {
+            self.cut_block(caller, index, length).await?;
+        }
+        self.volume.check_file_lock(&locked.lock)?;
+        self.store_size(&mut locked.base, |_| size).await
+    }
+
+    async fn cut_block(&self, caller: &Caller<'_>, index: u64, length: u64) -> Result<(), Errno> {
+        self.change_block(caller, index, BlockChange::if_present(DataChange::Truncate(length)))
+            .await
+            .map(drop)
+    }
+
+    /// Removes the shards with indices in `range`. One that needs healing is only emptied, and a marker leads the
+    /// background task to it.
+    async fn discard_shards(
+        &self,
+        caller: &Caller<'_>,
+        old: Geometry,
+        range: Range<u64>,
+    ) -> Result<(), Errno> {
+        self.state.note_removals();
+        let Removed { blocks, kept } = self.sharding.remove_healed_shards(self.inode.gfid, range).await?;
+        self.state.delay(Delayed { blocks: (blocks.unwrap_or_default() as i64).wrapping_neg(), mtime: None });
+        if kept.is_empty() {
+            return Ok(());
+        }
+        self.sharding.mark(self.inode, old).await?;
+        self.sharding.wake_deleter();
+        for batch in kept.chunks(PARALLEL_MAX) {
+            all(join_all(batch.iter().map(|index| self.cut_block(caller, *index, 0))).await)?;
+        }
+        Ok(())
+    }
+
+    /// Cuts off what a failed write has left beyond the size, before the file grows over it. Such data can only be
+    /// in the block in which the file ends.
+    pub(super) async fn cut_leftovers(
+        &self,
+        caller: &Caller<'_>,
+        locked: &mut SizeLock<'_>,
+    ) -> Result<(), Errno> {
+        let Geometry { size, block_size, .. } = locked.base.geometry;
+        let (index, length): (u64, u64) = (size / block_size, size % block_size);
+        let longest: u64 = match index {
+            0 => locked.base.inspection.longest,
+            _ => self.on_block(caller, index, &Measure).await?.map_or(0, |(_, longest)| longest),
+        };
+        if longest > length {
+            self.count_cut(locked).await?;
+            self.volume.check_file_lock(&locked.lock)?;
+            self.cut_block(caller, index, length).await?;
+        }
+        self.volume.check_file_lock(&locked.lock)
+    }
+}
