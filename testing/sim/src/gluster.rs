@@ -18,6 +18,7 @@ mod replicas;
 mod runner;
 mod shape;
 mod shards;
+mod stripes;
 mod trace;
 mod transport;
 mod workload;

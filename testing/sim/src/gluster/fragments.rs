@@ -16,7 +16,7 @@ use super::shards::internal_files;
 use super::world::World;
 
 pub const DIRTY: &str = "trusted.ec.dirty";
-const JOURNAL: &str = "trusted.ec.journal";
+pub const JOURNAL: &str = "trusted.ec.journal";
 
 /// The size of the file of which `node` is a fragment.
 pub fn file_size(node: &Node) -> Option<u64> {
@@ -32,8 +32,8 @@ impl World {
         (whole.start..whole.end.min(BLOCKS)).map(move |at| Key::Block(file, at))
     }
 
-    /// Whether a stripe of `blocks` may have too few fragments of any one version: a write to it was interrupted, or
-    /// a power cut came before it, or the growth of the file to it, was synced.
+    /// Whether a stripe of `blocks` may be torn: too few of its fragments matched when a client examined it, and a
+    /// write to it was interrupted, or a power cut came before it, or the growth of the file to it, was synced.
     pub fn may_be_torn(&self, file: Id, blocks: Range<u32>) -> bool {
         let is_uncertain = |key: Key| self.history.has_interrupted_write(key) || self.history.is_exposed(key);
         let may_be_lost = |at: u32| {
@@ -41,7 +41,7 @@ impl World {
             self.history.is_exposed(covers)
                 && self.history.possible(covers, View::since(self.now)).contains(&NOTHING)
         };
-        self.shape.is_dispersed()
+        blocks.clone().any(|at| self.unconfirmed.contains(&Key::Block(file, at)))
             && (blocks.clone().any(may_be_lost) || self.stripe_mates(file, blocks).any(is_uncertain))
     }
 

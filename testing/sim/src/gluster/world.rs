@@ -19,7 +19,7 @@ use gluster_format::xdr::Reader;
 
 use super::disk::Disk;
 use super::faults::FaultTrigger;
-use super::history::{History, Id};
+use super::history::{History, Id, Key};
 use super::shape::{Shape, VOLUME_ID};
 use super::{MS, trace};
 use crate::queue::Queue;
@@ -147,6 +147,8 @@ pub struct World {
     pub once_removed: Vec<Id>,
     /// The inodes that were on a simulated brick before a power cut and were missing from it afterwards.
     pub uncreated: Vec<Id>,
+    /// The blocks of dispersed files whose stripe a client has examined while too few fragments matched.
+    pub unconfirmed: BTreeSet<Key>,
     /// The pairs of simulated client and brick between which the network is cut.
     pub cuts: Vec<(usize, usize)>,
     pub fault_trigger: Option<FaultTrigger>,
@@ -184,6 +186,7 @@ impl SharedWorld {
             disturbed: BTreeSet::new(),
             uncreated: Vec::new(),
             once_removed: Vec::new(),
+            unconfirmed: BTreeSet::new(),
             cuts: Vec::new(),
             fault_trigger: None,
             is_traced,
@@ -301,6 +304,10 @@ impl World {
         let mut hasher = DefaultHasher::new();
         (self.trace_hash, self.now, connection, message.arguments.len(), changes.end).hash(&mut hasher);
         (self.trace_hash, self.calls) = (hasher.finish(), self.calls + 1);
+        if let Some(procedure) = message.procedure.filter(|_| self.had_fault && self.shape.is_dispersed()) {
+            let request = Request::read(procedure, &mut Reader::new(&message.arguments)).expect("as written");
+            self.note_unconfirmed_stripes(client, brick, &request);
+        }
         if let Some(mut trigger) = self.fault_trigger.take() {
             self.fault_trigger = (!trigger(self, &line(), brick, changes.clone())).then_some(trigger);
         }
