@@ -50,6 +50,7 @@ impl DisperseSet {
     ) -> Result<Ruling, Errno> {
         let (good, mut ruling): (BrickSet, Ruling) = (transaction.good(), Ruling::default());
         let named = || entries.iter().filter_map(|(brick, entry)| Some((*brick, entry.as_ref().ok()?)));
+        let (mut has_victim, mut replacement): (bool, Option<&Iatt>) = (false, None);
         for (gfid, holders) in groups(named().map(|(brick, it)| (brick, it.gfid))) {
             let witness = named()
                 .filter(|(brick, _)| holders.contains(*brick))
@@ -68,8 +69,10 @@ impl DisperseSet {
                 return Err(Errno::NOTCONN);
             }
             if inode.named().len() < self.data_bricks() {
+                has_victim |= has_good_holder;
                 continue;
             }
+            replacement = replacement.or(has_good_holder.then_some(attributes));
             // A rename has replaced the remnant, which cannot be undone.
             if has_good_holder && ruling.remnant.is_some()
                 || self.is_last_name(&inode, holders, (transaction.gfid(), name.to_vec()), gfid).await
@@ -87,6 +90,8 @@ impl DisperseSet {
                 renamed => ruling = renamed,
             }
         }
+        // The rename's target is left on too few bricks, so undoing the rename would leave the name unused.
+        ruling.winner = ruling.winner.or_else(|| replacement.filter(|_| has_victim).cloned());
         Ok(ruling)
     }
 

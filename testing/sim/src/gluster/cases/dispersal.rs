@@ -117,3 +117,12 @@ fn the_torn_copy_of_an_abandoned_migration_is_discarded() {
         "c0 Mkdir d; c0 Write d/a w0; remount; cut b2; on c3>b0 Write: kill c3; c3 rebalance",
     );
 }
+
+#[test]
+fn an_interrupted_rename_is_not_undone_once_it_has_destroyed_its_target() {
+    check(
+        &dispersed(2, 1),
+        "c0 Write a w0; c1 Stat a; cut b2; c0 Write b w0; on c0>b1 Rename: kill c0; c0 Rename a b; mend
+         c1 Chmod #1; c1 Stat a; c1 Stat b",
+    );
+}
