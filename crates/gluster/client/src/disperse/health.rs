@@ -148,6 +148,16 @@ impl Health {
         members.map_or(self.unreachable(), |members| members.intersection(self.unreachable()))
     }
 
+    /// Whether the inode may have enough fragments with those of unreachable bricks. That is so if only stale bricks
+    /// lack it: an fsync has left them out, so a power cut can take its name from them without a mark.
+    pub fn may_be_on_unreachable(&self, data_bricks: usize) -> bool {
+        let versions = self.fragments(self.named()).map(|(_, it)| it.version[DATA] & !HEALING);
+        versions.filter_map(|it| version::members(self.fragments.len(), it)).any(|members| {
+            members.intersection(self.absent()).is_empty()
+                && members.intersection(self.unreachable()).union(self.named()).len() >= data_bricks
+        })
+    }
+
     pub fn present(&self) -> BrickSet {
         self.select(|_| true)
     }

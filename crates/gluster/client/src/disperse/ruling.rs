@@ -65,7 +65,10 @@ impl DisperseSet {
             }
             let inode: Health = self.survey(gfid).await;
             let has_good_holder: bool = !holders.intersection(good).is_empty();
-            if has_good_holder && !inode.unreachable().intersection(good).is_empty() {
+            let is_unknown: bool = !inode.unreachable().intersection(good).is_empty()
+                || inode.named().len() < self.data_bricks()
+                    && inode.may_be_on_unreachable(self.data_bricks());
+            if has_good_holder && is_unknown {
                 return Err(Errno::NOTCONN);
             }
             if inode.named().len() < self.data_bricks() {

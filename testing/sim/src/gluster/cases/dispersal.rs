@@ -126,3 +126,12 @@ fn an_interrupted_rename_is_not_undone_once_it_has_destroyed_its_target() {
          c1 Chmod #1; c1 Stat a; c1 Stat b",
     );
 }
+
+#[test]
+fn a_synced_file_survives_while_one_brick_has_lost_it_and_another_is_down() {
+    check(
+        &dispersed(2, 1),
+        "c0 Write a; sync; c0 Write b; cut b0; c0 Write b w0 s; power b0; mend; cut b2; c1 Stat b; mend
+         c1 Read b !",
+    );
+}
