@@ -3,7 +3,7 @@
 
 def introspection():
     place, real = Path('/mnt/ours'), mount_real('real')
-    command = f'lockstep glusterfs -s {SERVER} --volfile-id=v --pid-file=/run/ours.pid'
+    command = f'{os.readlink("/sbin/mount.glusterfs")} glusterfs -s {SERVER} --volfile-id=v --pid-file=/run/ours.pid'
     assert 'thin-client' in refused(f'mkdir {place}; {command} --thin-client {place}')[1]
     sh(f'{command} --acl {place}')
     pid = int(Path('/run/ours.pid').read_text())
