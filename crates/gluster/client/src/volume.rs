@@ -150,6 +150,9 @@ impl Volume {
     /// # Errors
     /// ENOTCONN if too few bricks are connected.
     pub async fn root(&self, caller: &Caller<'_>) -> Result<(Arc<Inode>, Iatt), Errno> {
+        for subvolume in &self.subvolumes {
+            subvolume.prepare_thin_arbiter().await;
+        }
         self.lookup_directory(caller, Loc::Inode(ROOT), ROOT).await
     }
 

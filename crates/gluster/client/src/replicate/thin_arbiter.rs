@@ -131,6 +131,15 @@ impl Replicate {
         Ok(ArbiterFile { set: self, number: arbiter.number, gfid, owner: self.healer_caller() })
     }
 
+    /// Creates the set's file at mount time, as upstream does (`afr_ta_id_file_check`). Administrators take it as
+    /// the sign that the thin arbiter works.
+    pub async fn prepare_thin_arbiter(&self) {
+        if let Some(arbiter) = &self.thin_arbiter {
+            // If this fails, the first change that needs the file creates it.
+            let _ = Box::pin(self.arbiter_file(arbiter)).await;
+        }
+    }
+
     /// Whether only the thin arbiter can tell if the connected brick is up to date.
     pub(super) fn needs_thin_arbiter(&self) -> bool {
         self.thin_arbiter.is_some() && self.up() != self.all()

@@ -112,8 +112,9 @@ impl Export {
             Some(id) => Uuid::try_parse(id).ok().filter(|id| !id.is_nil()),
         };
         let volume_id = id.ok_or(VolfileError::Missing("`option volume-id` with a UUID"))?;
-        let name =
+        let child: &String =
             server.subvolumes.first().ok_or(VolfileError::Missing("a subvolume of protocol/server"))?;
+        let name: &str = server.get("auth-path").unwrap_or(child);
         check_support(&volumes, name)?;
         let terms = AccessPolicy {
             access: access(server, name),
@@ -122,7 +123,7 @@ impl Export {
             groups: groups(server),
             statedump_directory: server.get("statedump-path").map(PathBuf::from),
         };
-        let served = Self { name: name.clone(), volume_id, access_policy: RwLock::new(Arc::new(terms)) };
+        let served = Self { name: name.to_owned(), volume_id, access_policy: RwLock::new(Arc::new(terms)) };
         let options = BrickConfig {
             directory: PathBuf::from(directory),
             volume_id,
