@@ -153,7 +153,7 @@ pub const NEEDS: &[Need] = &[
     },
     Need {
         what: "interop-gluster-tests",
-        packages: &["psmisc", "procps", "xfsprogs", "bc", "net-tools"],
+        packages: &["psmisc", "procps", "xfsprogs", "bc", "net-tools", "uuid-runtime", "yajl-tools"],
         includes: &["gluster"],
         crates: &[],
     },

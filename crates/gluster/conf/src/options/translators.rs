@@ -149,6 +149,7 @@ const GENERATED: &[(&str, &str, Support)] = &[
     ("protocol/client", "remote-subvolume", Implemented),
     ("protocol/client", "username", Implemented),
     ("protocol/server", "strict-auth-accept", Implemented),
+    ("protocol/client", "transport.listen-backlog", class::CONNECTIONS),
     ("protocol/server", "auth-path", FIXED_VALUE),
     ("protocol/server", "auth.addr.*.allow", Implemented),
     ("protocol/server", "auth.addr.*.reject", Implemented),
