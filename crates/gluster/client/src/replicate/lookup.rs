@@ -353,6 +353,12 @@ impl Replicate {
             best(TransactionType::Metadata, readable.metadata, readable.data),
         );
         let Iatt { mode, uid, gid, .. } = reply.body.pre;
+        // A read updates the atime only on the brick that serves it.
+        let atimes =
+            (replies.iter().filter(|(at, _)| readable.data.intersection(readable.metadata).contains(*at)))
+                .map(|(_, reply)| (reply.body.pre.atime, reply.body.pre.atime_nsec));
+        let (atime, atime_nsec) =
+            atimes.max().unwrap_or((contents.body.pre.atime, contents.body.pre.atime_nsec));
         let bytes = |key: &str| reply.xdata.get(key).and_then(Value::as_bytes);
         let mut requested: RequestedXattrs = RequestedXattrs::default();
         if !self.requested_xattrs.is_empty() && kind(mode) == FILE {
@@ -367,7 +373,7 @@ impl Replicate {
         Ok(LookupResult {
             longest: sizes.fold(contents.body.pre.size, u64::max),
             requested,
-            attributes: Iatt { mode, uid, gid, ..contents.body.pre },
+            attributes: Iatt { mode, uid, gid, atime, atime_nsec, ..contents.body.pre },
             readable,
             is_from_all: present == self.all(),
             range: bytes(LAYOUT).and_then(HashRange::decode),

@@ -10,9 +10,15 @@ use regex::RegexSet;
 /// The reasons to leave a script out, each with a pattern for the script's commands. The first match counts.
 const EXCLUSIONS: [(&str, &str); 6] = [
     ("geo-replication", r"geo-rep|glusterfind|(indexing|changelog(\.changelog)?) +(on|enable)"),
-    ("snapshots", r"\bsnapshot +(create|config|list|status|info)|create_n?_?snapshot|snap_create|\buss +(on|enable)"),
+    (
+        "snapshots",
+        r"\bsnapshot +(create|config|list|status|info)|create_n?_?snapshot|snap_create|\buss +(on|enable)",
+    ),
     ("bitrot detection", r"\bbitrot\b"),
-    ("the NFS server", r"mount_nfs|showmount|print-(exports|netgroups)|nfs\.rpc-auth|nfs\.disable +(off|false|no|0)"),
+    (
+        "the NFS server",
+        r"mount_nfs|showmount|print-(exports|netgroups)|nfs\.rpc-auth|nfs\.disable +(off|false|no|0)",
+    ),
     ("a C compiler", r"build_tester|\$\{?CC\b|\bgcc\b"),
     ("Python", r"\$PYTHON|\.py\b"),
 ];
