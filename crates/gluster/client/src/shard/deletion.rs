@@ -16,7 +16,9 @@ use gluster_format::{Gfid, ROOT};
 use uuid::Uuid;
 
 use super::file::SizeLock;
-use super::format::{FILE_SIZE, Geometry, MARKER_DIRECTORY, SHARD_DIRECTORY, marker_name};
+use super::format::{
+    BLOCK_SIZE_MIN, FILE_SIZE, FILE_SIZE_MAX, Geometry, MARKER_DIRECTORY, SHARD_DIRECTORY, marker_name,
+};
 use super::shards::Removed;
 use super::state::FileState;
 use super::{Sharding, locked};
@@ -208,10 +210,13 @@ impl Sharding {
         if let Some(directory) = directory
             && let Some((marker, _)) = optional(self.volume.lookup(root, directory, name.as_bytes()).await)?
         {
-            let Ok(Some(marked)) = self.decode(&marker.requested_xattrs()) else {
+            let Ok(marked) = self.decode(&marker.requested_xattrs()) else {
                 report_damaged_marker(&name);
                 return Ok(Outcome::Done);
             };
+            // Self-heal creates a marker before it copies the xattrs. An interrupted removal can leave only that
+            // copy, which stands for any shard.
+            let marked: Geometry = marked.unwrap_or(Geometry::new(BLOCK_SIZE_MIN, FILE_SIZE_MAX));
             geometry = geometry.into_iter().chain([marked]).max_by_key(|geometry| geometry.size);
         }
         let Some(geometry) = geometry else { return Ok(Outcome::Done) };
@@ -219,6 +224,7 @@ impl Sharding {
         let is_gone = |presence: Presence| {
             presence == Presence::Absent || presence == Presence::Unseen && removal.is_some()
         };
+        let epoch: u64 = self.volume.transport().epoch();
         match self.volume.presence(file).await? {
             Presence::Linked => match survivor {
                 None => return Ok(Outcome::NeedsSize),
@@ -244,6 +250,10 @@ impl Sharding {
                 self.sync_removal(&self.remove_shards(file, geometry.shards()).await?).await?;
             }
             _ => return Ok(Outcome::Postponed),
+        }
+        // A brick that was lost meanwhile may have a shard that an interrupted deletion took from the others.
+        if self.volume.transport().epoch() != epoch {
+            return Ok(Outcome::Postponed);
         }
         if let Some(directory) = directory {
             optional(self.volume.unlink(root, directory, name.as_bytes()).await)?;

@@ -108,3 +108,21 @@ fn a_write_beyond_a_truncation_is_not_taken_for_a_failed_one() {
     check(&shape, "c0 Write a w2 p w2 &; until Write &; c1 Write a t2 p p t3 &; until to 2 &; stall c0 b0");
     check(&shape, "c0 Write a w2 p w2 &; until Write &; c1 Write a t2 p p t3 &; until to 2 &; stall c0 b1");
 }
+
+#[test]
+fn a_marker_stays_if_a_brick_is_lost_while_a_deletion_is_resumed() {
+    check(
+        &sharded(1, Replication::Three),
+        "c0 Write a w1; c0 Unlink a &; until Unlink internal/#1.1 &; kill c0
+         c1 Stat a &; until b2 Lookup internal/#1.1 &; cut b2; c1 Write a p",
+    );
+}
+
+#[test]
+fn a_marker_that_comes_back_without_its_xattrs_is_removed() {
+    check(
+        &sharded(1, Replication::Three),
+        "c0 Write a w1; c0 Link a b; c0 Unlink b; cut b1; on b2 MkNod internal/#1: kill c0; c0 Unlink a; mend
+         c1 Stat a &; until b1 MkNod internal/#1 &; cut b1; c1 Unlink a &; until Unlink internal/#1: &; kill c1",
+    );
+}
