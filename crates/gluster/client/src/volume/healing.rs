@@ -63,6 +63,10 @@ impl Volume {
         for gfid in self.disperse_set(at).map(|set| set.take_torn_link_files()).unwrap_or_default() {
             // The crawl has counted a failure, and the next one finds the link file again.
             let _ = Box::pin(self.discard_abandoned_copy(at, gfid)).await;
+            // Crawls would keep the healer's own eager locks busy, and with them their dirty marks.
+            for set in (0..self.subvolumes.len()).filter_map(|at| self.disperse_set(at)) {
+                set.end_transaction(gfid).await;
+            }
         }
         Ok(stats)
     }

@@ -135,3 +135,11 @@ fn a_synced_file_survives_while_one_brick_has_lost_it_and_another_is_down() {
          c1 Read b !",
     );
 }
+
+#[test]
+fn a_rollback_by_the_self_heal_daemon_leaves_no_mark() {
+    check(
+        &Shape { rebalance: Some(Rebalance::AddBrick), subvolumes: 2, ..dispersed(2, 1) },
+        "c0 Mkdir d; c0 Write d/a w0 w1 w2; c0 Write a w0 w1 w2; remount; on c3>b3 Write: kill c3; c3 rebalance",
+    );
+}
