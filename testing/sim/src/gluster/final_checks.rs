@@ -8,6 +8,7 @@ use super::history::{Id, Key, NOTHING, View};
 use super::mount::{DIRECTORIES, FILES, Mount};
 use super::runner::{Runner, rebalance};
 use super::shape::{Phase, Rebalance};
+use super::world::World;
 use super::{MS, S};
 
 /// The most crawls that self-heal may need. A directory is healed in one round, and its contents in the next.
@@ -194,7 +195,10 @@ impl Mount {
                 } else if outcome.is_ok() {
                     outcome = self.cat(&found).await;
                 }
-                if outcome != Err(Errno::IO) || !self.world().may_lack_source(found.id()) {
+                let is_excused = |world: &World| {
+                    world.may_lack_source(found.id()) || world.has_shard_without_source(found.id())
+                };
+                if outcome != Err(Errno::IO) || !is_excused(&self.world()) {
                     outcome?;
                 }
             }

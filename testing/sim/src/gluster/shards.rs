@@ -60,6 +60,16 @@ pub fn internal_files(image: &Image) -> impl Iterator<Item = InternalFile<'_>> {
 }
 
 impl World {
+    /// Whether a shard of `file` is still marked, and may have lost its only good copy.
+    pub fn has_shard_without_source(&self, file: Id) -> bool {
+        let shards = |image: &Image| -> Vec<Id> {
+            let own = internal_files(image).filter(|it| it.file == file && it.index.is_some());
+            own.map(|it| it.own).collect()
+        };
+        let mut shards = self.servers.iter().flat_map(|server| server.disk.inspect(shards));
+        shards.any(|shard| self.may_lack_source(shard) && self.unhealed().contains(&shard))
+    }
+
     /// The shards and markers that belong to no file, or lie beyond its end.
     fn leaked(&self, bricks: usize, shard_bytes: u32) -> Vec<(usize, Id, Option<u32>)> {
         let mut sizes: BTreeMap<Id, u64> = BTreeMap::new();
