@@ -177,7 +177,7 @@ fn mount_words(matches: &ArgMatches) -> Result<Vec<String>, String> {
         }
     }
     // Leases would cache names in spite of this explicit request.
-    if values("entry-timeout").last() == Some("0") && values("cache-size").next().is_none() {
+    if values("entry-timeout").next_back() == Some("0") && values("cache-size").next().is_none() {
         options.push("cache-size=0".to_owned());
     }
     options.push(if matches.get_flag("read-only") { "ro" } else { "rw" }.to_owned());
