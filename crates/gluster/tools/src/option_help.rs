@@ -88,6 +88,7 @@ const HELP: &[(&str, &str)] = &[
     ("server.manage-gids", "Take a user's groups from the server's user database, not from the client"),
     ("server.root-squash", "Map root to the anonymous user"),
     ("server.ssl", "Bricks accept only TLS connections"),
+    ("server.statedump-path", "The directory in which bricks write statedumps"),
     ("ssl.ca-list", "The file with the trusted certificates"),
     ("ssl.certificate-depth", "Longest accepted certificate chain"),
     ("ssl.cipher-list", "The TLS cipher suites that may be used"),
