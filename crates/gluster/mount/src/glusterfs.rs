@@ -90,12 +90,16 @@ pub fn command_line() -> Command {
         .about("Mount a GlusterFS volume, with the arguments of the original's client")
         .long_about(
             "Mount a GlusterFS volume, with the arguments of the original's client. See mount.glusterfs for the \
-             options. `--entry-timeout=0` also turns leases off, unless --cache-size is given.\n\nNo link named glusterfs is installed, because the original's programs run that command \
+             options. `--entry-timeout=0` also turns leases off, unless --cache-size is given.\n\n\
+             No link named glusterfs is installed, because the original's programs run that command \
              for other purposes. A link that you create works.",
         )
         .args_override_self(true)
         .infer_long_args(true)
-        .arg(Arg::new("DIRECTORY").help("The mount point. Without one, --volfile describes a brick, or with --process-name=glustershd a self-heal daemon"))
+        .arg(Arg::new("DIRECTORY").help(
+            "The mount point. Without one, --volfile describes a brick, or with \
+             --process-name=glustershd a self-heal daemon",
+        ))
         .arg((long("volfile-server").short('s').value_name("SERVER").action(ArgAction::Append))
             .requires("volfile-id").help("A server that provides the volfile; may be repeated"))
         .arg(long("volfile-id").value_name("VOLUME").help("The volume to mount"))
