@@ -73,8 +73,10 @@ fn posix_cases(servers: Implementation) -> anyhow::Result<()> {
     );
     let compare =
         |(name, script): &(&str, &str)| volumes.compare(name, script).context(name.to_string()).err();
-    let failures: Vec<String> =
-        cases::SCRIPTS.iter().filter_map(compare).map(|why| format!("{why:#}")).collect();
+    // GlusterFS cannot delete a sharded file that has filled its bricks, so no case can follow `fallocate`.
+    let mut scripts: Vec<(&str, &str)> = cases::SCRIPTS.to_vec();
+    scripts.sort_by_key(|(name, _)| *name == "fallocate");
+    let failures: Vec<String> = scripts.iter().filter_map(compare).map(|why| format!("{why:#}")).collect();
     ensure!(failures.is_empty(), "{}", failures.join("\n"));
     Ok(())
 }
