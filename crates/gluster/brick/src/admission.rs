@@ -1,5 +1,5 @@
 //! Rejects requests that volume options forbid regardless of file permissions: `read-only`, `worm`,
-//! `storage.reserve` and `trash`.
+//! `worm-file-level`, `storage.reserve` and `trash`.
 
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{
@@ -19,7 +19,7 @@ pub const INTERNAL_FOP: &str = "glusterfs-internal-fop";
 
 impl Brick {
     /// Returns the errno with which the brick must reject a request because of a volume option, if any.
-    /// Internal clients (negative pid) are exempt from `read-only`, `worm` and `storage.reserve`.
+    /// Internal clients (negative pid) are exempt from `read-only`, WORM and `storage.reserve`.
     pub(crate) fn rejection(&self, call: &Call<'_>, request: &Request<'_>) -> Option<Errno> {
         let policy = self.policy();
         if policy.is_thin_arbiter && !thin_arbiter::serves(request) {
@@ -33,6 +33,9 @@ impl Brick {
         }
         if policy.is_read_only && violates_read_only(request) || policy.is_worm && violates_worm(request) {
             return Some(Errno::ROFS);
+        }
+        if let Some(Err(errno)) = policy.retention.map(|it| self.check_retention(&it, call, request)) {
+            return Some(errno);
         }
         if matches!(request, Request::Fallocate(_)) {
             self.check_reserve();

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use gluster_format::rpc::Caller;
 
 use crate::ClientId;
-use crate::fd_table::{FdTable, OpenInodes, Opener};
+use crate::fd_table::{FdTable, OpenFile, OpenInodes, Opener};
 use crate::leases::PreludeSequencer;
 use crate::subdirectory::MountRoot;
 
@@ -39,11 +39,11 @@ impl Client {
         self.fd_table.openers()
     }
 
-    /// Marks the client as gone and closes its files. The mark comes first, so that a call that resumes after
+    /// Marks the client as gone and takes its files. The mark comes first, so that a call that resumes after
     /// waiting for a lease and opens a file meanwhile sees the mark and releases the client again.
-    pub(crate) fn disconnect(&self, open_inodes: &OpenInodes) {
+    pub(crate) fn disconnect(&self, open_inodes: &OpenInodes) -> Vec<Arc<OpenFile>> {
         self.is_disconnected.store(true, Ordering::SeqCst);
-        self.fd_table.clear(open_inodes);
+        self.fd_table.clear(open_inodes)
     }
 
     pub(crate) fn is_disconnected(&self) -> bool {

@@ -62,7 +62,10 @@ impl Brick {
                 &request.name,
             )?;
             match fd {
-                Some(fd) => OpenedFile { fd, gfid },
+                Some(fd) => {
+                    self.start_commit_period(call, &Object::Open(Arc::clone(&fd)))?;
+                    OpenedFile { fd, gfid }
+                }
                 // Another client created the name first.
                 None => self.open_existing(call, &directory, request, flags)?,
             }

@@ -150,7 +150,7 @@ impl Brick {
         let mut written = 0;
         while written < bytes.len() {
             let (rest, offset) = (&bytes[written..], request.offset + written as u64);
-            written += match fd.write(offset, rest) {
+            written += match fd.write(offset, rest).inspect_err(|errno| self.notice_full_disk(*errno)) {
                 Ok(0) => return Err(Errno::IO.into()),
                 Err(error) if written == 0 => return Err(error.into()),
                 Err(_) => break,
@@ -244,7 +244,9 @@ impl Brick {
         let fd = self.descriptor(call, fd, &gfid, OFlags::RDWR)?;
         let object = Object::Open(Arc::clone(&fd));
         let _write_guard = self.write_locks.lock_if_needed(&gfid, request_xdata);
-        self.with_pre_post(call, &object, gfid, || fd.allocate(flags, offset, size))
+        self.with_pre_post(call, &object, gfid, || {
+            fd.allocate(flags, offset, size).inspect_err(|errno| self.notice_full_disk(*errno))
+        })
     }
 
     /// Handles COPY_FILE_RANGE. The reply holds the source's attributes, then the target's pre-op and post-op

@@ -100,6 +100,9 @@ impl Brick {
             Request::Release(r) | Request::ReleaseDir(r) => {
                 match call.client.fd_table.remove(r.fd, &self.open_inodes) {
                     Ok(file) => {
+                        if let Some(retention) = &self.policy().retention {
+                            self.close_for_retention(retention, &file);
+                        }
                         let unblocked = self.locks.release(&file.gfid, call.client.id, r.fd);
                         Response { unblocked, ..empty_response(Ok(().into())) }
                     }
@@ -187,13 +190,10 @@ impl Brick {
     }
 
     fn posix_lock(&self, call: &Call<'_>, xid: u32, request: &Lk<'_>) -> Response {
-        let Lk { gfid, fd, command, range, .. } = request;
+        let Lk { command, range, .. } = request;
         let granted = encode_reply(Ok(range.clone().into()));
         let pending = pending_reply(call, xid, granted.clone());
-        let outcome = LockCommand::of(*command)
-            .ok_or(Errno::INVAL)
-            .and_then(|command| self.locks.posix_lock(*gfid, owner(call), *fd, range, command, pending));
-        match outcome {
+        match self.locks.posix_lock(request, owner(call), self.preempts(call, request), pending) {
             Err(errno) => encode_reply::<LockRange<'_>>(Err(errno.into())).into(),
             Ok((LockResult::Blocked(_), _)) => Response::default(),
             Ok((LockResult::Done(unblocked), None)) if *command != LockCommand::Get as u32 => {

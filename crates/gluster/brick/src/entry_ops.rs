@@ -52,6 +52,11 @@ impl Brick {
             let object = found.map_err(|errno| if errno == Errno::STALE { Errno::NOENT } else { errno })?;
             self.account_inode(&gfid);
             let stat = object.stat()?;
+            // The cache still holds a directory that was removed directly on the brick.
+            if stat.st_nlink == 0 && FileType::from_raw_mode(stat.st_mode).is_dir() {
+                self.tree.evict(&gfid);
+                return Err(Errno::NOENT.into());
+            }
             let times = self.times(&object)?;
             let inode = attributes::iatt(Some(gfid), &stat, times.as_ref());
             let xdata = self.xattr_fill(&object, gfid, &stat, &request.xdata);

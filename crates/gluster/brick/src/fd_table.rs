@@ -35,6 +35,10 @@ impl OpenFile {
         Self { gfid, fd, is_directory, listing: Mutex::new(()), opener }
     }
 
+    pub const fn opener(&self) -> Opener {
+        self.opener
+    }
+
     pub fn object(&self) -> Object {
         Object::Open(Arc::clone(&self.fd))
     }
@@ -235,10 +239,9 @@ impl FdTable {
         count
     }
 
-    /// Closes all files of a disconnected client.
-    pub fn clear(&self, opened: &OpenInodes) {
-        for file in std::mem::take(&mut *self.all()).into_iter().flatten() {
-            opened.remove(&file);
-        }
+    /// Removes all files of a disconnected client and returns them.
+    pub fn clear(&self, opened: &OpenInodes) -> Vec<Arc<OpenFile>> {
+        let files: Vec<Option<Arc<OpenFile>>> = std::mem::take(&mut *self.all());
+        files.into_iter().flatten().inspect(|file| opened.remove(file)).collect()
     }
 }

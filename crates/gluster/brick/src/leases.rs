@@ -27,7 +27,7 @@ pub use table::ParkedCall;
 use crate::admission::error_response;
 use crate::quota::VolumeUsage;
 use crate::striped_locks::StripedLocks;
-use crate::{Brick, Call, Client, ClientId, PendingReply, Response, Upcall};
+use crate::{Brick, Call, Client, ClientId, DebugPolicy, PendingReply, Response, Upcall};
 
 /// The interval at which the server must call [`Brick::tick`].
 pub const TICK: Duration = Duration::from_millis(250);
@@ -96,8 +96,15 @@ impl Brick {
     pub fn serve(&self, call: &Call<'_>, xid: u32, request: &Request<'_>, payload: &[u8]) -> Response {
         let translated = call.client.root.translate_root(request);
         let request = translated.as_ref().unwrap_or(request);
-        let incoming = Incoming { call, xid, request, payload, is_compound: false };
-        let (mut answer, _) = self.serve_within_limits(&incoming, &VolumeUsage::new());
+        let serve = |request: &Request<'_>| {
+            let incoming = Incoming { call, xid, request, payload, is_compound: false };
+            self.serve_within_limits(&incoming, &VolumeUsage::new()).0
+        };
+        let debugging: DebugPolicy = self.policy().debugging;
+        let mut answer: Response = match debugging.is_on() {
+            true => self.debugging.intercept(&debugging, call, request, serve),
+            false => serve(request),
+        };
         answer.upcalls.extend(self.leases.take_upcalls());
         answer
     }
@@ -148,7 +155,10 @@ impl Brick {
     }
 
     fn run(&self, incoming: &Incoming<'_>) -> Response {
-        self.execute(incoming.call, incoming.xid, incoming.request, incoming.payload)
+        match self.policy().mandatory_locking {
+            Some(policy) => self.execute_under_locks(policy, incoming),
+            None => self.execute(incoming.call, incoming.xid, incoming.request, incoming.payload),
+        }
     }
 
     /// Executes a modifying or locking request, or suspends it if leases must be recalled first.
@@ -221,8 +231,9 @@ impl Brick {
                 // The client was released before this call took a lock or opened a file, so release it again.
                 unblocked.extend(self.release_client(&client));
             } else if let Some(reply) = answer.reply {
-                let answer = if is_compound { statement.encode_with_reply(&reply) } else { reply };
-                unblocked.push(PendingReply { client: client.id, xid, reply: answer });
+                let mut reply = if is_compound { statement.encode_with_reply(&reply) } else { reply };
+                reply.append(&mut answer.payload);
+                unblocked.push(PendingReply { client: client.id, xid, reply });
             }
         }
         unblocked

@@ -3,8 +3,8 @@
 //!
 //! The crate is blocking code on top of the system calls in [`disk`] and has no sockets or threads. The
 //! server passes each decoded request to [`Brick::serve`], from any number of threads, and sends the reply
-//! and the upcalls that come back. It also calls [`Brick::tick`] periodically and [`Brick::release_client`]
-//! after a disconnect, and runs [`Brick::serve_quota_waiters`] on a thread of its own.
+//! and the upcalls that come back. It also calls [`Brick::tick`] and [`Brick::retry_locked_io`] periodically
+//! and [`Brick::release_client`] after a disconnect, and runs [`Brick::serve_quota_waiters`] on a thread of its own.
 //!
 //! The process must run with umask 0, because clients send the mode and umask of each new file.
 
@@ -17,6 +17,7 @@ mod create;
 mod create_echo;
 mod credentials;
 mod data_ops;
+mod debugging;
 pub mod disk;
 mod dispatch;
 mod entry_ops;
@@ -26,6 +27,7 @@ mod health;
 mod index;
 mod leases;
 mod locks;
+mod mandatory;
 mod migration;
 mod object;
 mod outcome;
@@ -35,12 +37,15 @@ mod policy;
 mod quota;
 mod readdir;
 mod reclaim;
+mod retention;
 mod setattr;
 mod setup;
 mod space;
 mod statistics;
 mod striped_locks;
 mod subdirectory;
+#[cfg(test)]
+mod test_brick;
 #[cfg(test)]
 mod tests;
 mod thin_arbiter;
@@ -59,10 +64,12 @@ use gluster_format::{Gfid, brick};
 use rustix::io::{Errno, Result};
 
 use attributes::TimeScope;
+use debugging::Debugging;
 use fd_table::OpenInodes;
 use handle::{Directory, HandleTree};
 use index::Index;
 use leases::Leases;
+use mandatory::MandatoryLocking;
 use object::Object;
 use policy::CurrentPolicy;
 use quota::Quota;
@@ -74,12 +81,15 @@ use write_locks::WriteLocks;
 
 pub use callback::Upcall;
 pub use client::{Call, Client};
+pub use debugging::{DebugPolicy, DelayPolicy, ErrorPolicy, Fault, Operations, TracePolicy};
 pub use dispatch::Response;
 pub use fd_table::{OpenFileCount, Opener};
 pub use leases::{CompoundError, TICK};
 pub use locks::{ClientId, Locks, PendingReply};
+pub use mandatory::MandatoryPolicy;
 pub use policy::{Modes, Policy};
 pub use quota::QuotaPolicy;
+pub use retention::RetentionPolicy;
 pub use setup::{BrickConfig, SetupError};
 pub use space::Reserve;
 pub use statistics::{TopOp, TopScore};
@@ -106,6 +116,8 @@ pub struct Brick {
     statistics: Statistics,
     reserve: ReserveState,
     quota: Quota,
+    mandatory: MandatoryLocking,
+    debugging: Debugging,
 }
 
 /// The inodes that a brick holds in memory. It resolves all others on the disk for each request.
@@ -211,7 +223,7 @@ impl Brick {
         attributes::touch(object, gfid, time, scope, &self.inode_locks)
     }
 
-    /// Formats the brick's posix, index, inode and locks sections of a statedump.
+    /// Formats the brick's posix, index, inode, locks and debugging sections of a statedump.
     pub fn statedump(&self) -> String {
         let (volume, files) = (&self.config.volume, self.open_inodes.file_count());
         let mut text = format!(
@@ -232,13 +244,17 @@ impl Brick {
             let path = String::from_utf8_lossy(&path);
             text += &format!("[xlator.features.locks.{volume}-locks.inode]\npath={path}\n{locks}\n");
         }
-        text
+        text + &self.debugging.dump(&self.policy().debugging, volume)
     }
 
     /// Closes the files of a disconnected client and releases its locks and leases. Returns the replies for
     /// other clients' calls that this unblocks.
     pub fn release_client(&self, client: &Client) -> Vec<PendingReply> {
-        client.disconnect(&self.open_inodes);
+        let closed = client.disconnect(&self.open_inodes);
+        if let Some(retention) = &self.policy().retention {
+            closed.iter().for_each(|file| self.close_for_retention(retention, file));
+        }
+        drop(closed);
         let mut unblocked = self.locks.remove_client(client.id);
         unblocked.extend(self.release_leases(client));
         unblocked

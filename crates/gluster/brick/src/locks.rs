@@ -7,19 +7,23 @@
 mod clear;
 mod dump;
 mod entry;
+mod file_access;
 mod owner;
 mod posix;
 mod queue;
 mod range;
+#[cfg(test)]
+mod tests;
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use gluster_format::Gfid;
-use gluster_format::fop::{EntryLockCommand, LockCommand, LockKind, LockRange};
+use gluster_format::fop::{EntryLockCommand, Lk, LockCommand, LockKind, LockRange};
 use rustix::io::Errno;
 
+pub use file_access::FileAccess;
 pub use owner::{ClientId, Owner, PendingReply};
 pub use posix::PosixLock;
 
@@ -33,6 +37,9 @@ use crate::callback::Upcall;
 /// The maximum number of granted and blocked locks per client. A client that floods the table harms only
 /// itself.
 const LOCKS_MAX: usize = 64 << 10;
+
+/// The xdata key whose lowest bit makes a POSIX lock mandatory (`GF_LK_MANDATORY`).
+const LOCK_MODE: &str = "glusterfs.lk.lkmode";
 
 /// The result of a lock or unlock request.
 #[derive(Debug, Eq, PartialEq)]
@@ -176,26 +183,30 @@ impl Locks {
     }
 
     /// Handles LK, which carries applications' fcntl(2) and flock(2) locks. For `Get`, also returns the
-    /// conflicting lock, if any.
+    /// conflicting lock, if any. With `preempts`, conflicting locks are removed.
     pub fn posix_lock(
         &self,
-        gfid: Gfid,
+        request: &Lk<'_>,
         owner: Owner,
-        fd: i64,
-        requested: &LockRange<'_>,
-        command: LockCommand,
+        preempts: bool,
         pending_reply: PendingReply,
     ) -> Result<(LockResult, Option<PosixLock>), Errno> {
+        let (gfid, fd, requested) = (request.gfid, request.fd, &request.range);
+        let command = LockCommand::of(request.command).ok_or(Errno::INVAL)?;
+        let is_mandatory: bool = request.xdata.number(LOCK_MODE).is_some_and(|mode| mode & 1 != 0);
         let kind = LockKind::of(requested.kind).ok_or(Errno::INVAL)?;
         let range = Range::from_wire(requested).ok_or(Errno::INVAL)?;
         let (client, is_acquiring) = (owner.client, kind != LockKind::Unlock);
         let mount = self.table().mounts.get(&client).copied();
-        let requested = PosixLock { owner, range, kind, pid: requested.pid, fd, mount };
+        let requested = PosixLock { owner, range, kind, pid: requested.pid, fd, mount, is_mandatory };
         self.with_inode(gfid, client, is_acquiring, |inode| match command {
             LockCommand::Get => {
                 Ok((LockResult::Done(Vec::new()), inode.posix.conflicting(&requested).cloned()))
             }
             command => {
+                if preempts {
+                    inode.posix.preempt(&requested);
+                }
                 let verdict = inode.posix.set(requested, command == LockCommand::SetWait, pending_reply)?;
                 Ok((verdict, None))
             }
@@ -304,101 +315,3 @@ impl Locks {
 /// does not conflict with data locks (`_pl_convert_volume_for_special_range`).
 const METADATA_START: u64 = i64::MAX as u64 - 1;
 const METADATA: &[u8] = b":metadata";
-
-#[cfg(test)]
-mod tests {
-    use gluster_format::ROOT;
-
-    use super::*;
-
-    const PAUSE: Duration = Duration::from_secs(3600);
-
-    pub(super) fn claim(client: u64) -> LockRequest<'static> {
-        let client = ClientId(client);
-        let owner = Owner { client, name: b"owner--A".to_vec() };
-        let pending_reply = PendingReply { client, xid: 1, reply: Vec::new() };
-        LockRequest {
-            gfid: ROOT,
-            domain: b"dom",
-            owner,
-            pid: 101,
-            pending_reply,
-            contention_interval: Some(PAUSE),
-        }
-    }
-
-    /// A lock's holder must get only one contention upcall per interval. The expected bytes were captured
-    /// from GlusterFS 10.3 for the same requests.
-    #[test]
-    fn a_holder_gets_one_contention_upcall_per_interval() {
-        let (locks, kind) = (Locks::default(), LockKind::Write as u32);
-        let whole = LockRange { kind, pid: 77, ..LockRange::default() };
-        let part = LockRange { start: 5, length: 10, ..whole.clone() };
-        let (now, waits) = (LockCommand::Set as u32, LockCommand::SetWait as u32);
-        assert_eq!(locks.inodelk(claim(1), &whole, now), Ok(LockResult::Done(Vec::new())));
-        let Ok(LockResult::Blocked(notices)) = locks.inodelk(claim(2), &part, waits) else {
-            panic!("the request should block")
-        };
-        let [Upcall { client: ClientId(1), arguments, .. }] = &notices[..] else { panic!("{notices:?}") };
-        let hex: String = arguments.iter().map(|byte| format!("{byte:02x}")).collect();
-        assert_eq!(
-            hex,
-            "00000000000000000000000000000001\
-             0000000100000000000000000000000000000000000000000000004d000000086f776e65722d2d41\
-             0000006500000003646f6d0000000000"
-        );
-        assert_eq!(locks.inodelk(claim(3), &part, now), Ok(LockResult::Busy(Vec::new())));
-    }
-
-    #[test]
-    fn metadata_locks_do_not_conflict_with_data_locks() {
-        let (locks, now) = (Locks::default(), LockCommand::Set as u32);
-        let whole = LockRange { kind: LockKind::Write as u32, ..LockRange::default() };
-        let attributes = LockRange { start: METADATA_START, ..whole.clone() };
-        assert_eq!(locks.inodelk(claim(1), &whole, now), Ok(LockResult::Done(Vec::new())));
-        assert_eq!(locks.inodelk(claim(2), &attributes, now), Ok(LockResult::Done(Vec::new())));
-        assert!(matches!(locks.inodelk(claim(3), &attributes, now), Ok(LockResult::Busy(_))));
-        let unlock = LockRange { kind: LockKind::Unlock as u32, ..attributes.clone() };
-        assert_eq!(locks.inodelk(claim(2), &unlock, now), Ok(LockResult::Done(Vec::new())));
-        assert_eq!(locks.inodelk(claim(3), &attributes, now), Ok(LockResult::Done(Vec::new())));
-    }
-
-    #[test]
-    fn an_interrupt_cancels_only_blocked_requests() {
-        let locks = Locks::default();
-        let range = LockRange { kind: LockKind::Write as u32, ..LockRange::default() };
-        let ask = |client| {
-            let LockRequest { gfid, owner, pending_reply, .. } = claim(client);
-            locks.posix_lock(gfid, owner, 3, &range, LockCommand::SetWait, pending_reply)
-        };
-        assert_eq!(ask(1), Ok((LockResult::Done(Vec::new()), None)));
-        assert_eq!(ask(2), Ok((LockResult::Blocked(Vec::new()), None)));
-        assert_eq!(
-            locks.interrupt(ROOT, &claim(1).owner, &range),
-            [],
-            "a granted lock cannot be interrupted"
-        );
-        assert_eq!(locks.interrupt(ROOT, &claim(2).owner, &range), [claim(2).pending_reply]);
-        assert_eq!(locks.remove_client(ClientId(1)), [], "no request is blocked");
-    }
-
-    #[test]
-    fn the_lock_limit_applies_per_client() {
-        let (locks, now) = (Locks::default(), LockCommand::Set as u32);
-        let take = |client, number: u64| {
-            let requested =
-                LockRange { kind: LockKind::Write as u32, start: number, length: 1, ..LockRange::default() };
-            // One lock per inode. The inodes need not exist.
-            let gfid = u128::from(number).to_be_bytes();
-            locks.inodelk(LockRequest { gfid, ..claim(client) }, &requested, now)
-        };
-        for number in 0..LOCKS_MAX as u64 {
-            assert_eq!(take(1, number), Ok(LockResult::Done(Vec::new())));
-        }
-        assert_eq!(take(1, u64::MAX - 1), Err(Errno::NOLCK));
-        assert_eq!(take(2, u64::MAX - 1), Ok(LockResult::Done(Vec::new())));
-        locks.remove_client(ClientId(1));
-        assert_eq!(take(1, 7), Ok(LockResult::Done(Vec::new())));
-        assert_eq!(locks.table().inodes.len(), 2);
-    }
-}

@@ -4,7 +4,10 @@ use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use crate::Brick;
+use crate::debugging::DebugPolicy;
+use crate::mandatory::MandatoryPolicy;
 use crate::quota::QuotaPolicy;
+use crate::retention::RetentionPolicy;
 use crate::setup::SetupError;
 use crate::space::Reserve;
 use crate::trash::TrashPolicy;
@@ -50,9 +53,17 @@ pub struct Policy {
     /// `update-link-count-parent`: files record their parent directories in `trusted.pgfid` xattrs.
     pub counts_parents: bool,
     pub quota: QuotaPolicy,
-    /// `trash`: deleted and truncated files are kept. The brick changes the trash without recalling leases, so the
-    /// server must not negotiate them.
+    /// `trash`: deleted and truncated files are kept.
     pub trash: Option<TrashPolicy>,
+    /// `worm-file-level`: each new file becomes write-once by itself.
+    pub retention: Option<RetentionPolicy>,
+    /// `mandatory-locking` is `forced` or `optimal`.
+    pub mandatory_locking: Option<MandatoryPolicy>,
+    pub debugging: DebugPolicy,
+    /// `node-uuid-pathinfo`: `pathinfo` has the server's UUID in place of its name.
+    pub names_server_by_uuid: bool,
+    /// `ios-dump-interval`: how often the server writes the brick's statistics to a file.
+    pub statistics_interval: Option<Duration>,
 }
 
 impl Default for Policy {
@@ -77,6 +88,11 @@ impl Default for Policy {
             counts_parents: false,
             quota: QuotaPolicy::default(),
             trash: None,
+            retention: None,
+            mandatory_locking: None,
+            debugging: DebugPolicy::default(),
+            names_server_by_uuid: false,
+            statistics_interval: None,
         }
     }
 }
@@ -105,6 +121,16 @@ impl Modes {
 }
 
 impl Policy {
+    /// Whether the server may negotiate leases. The trash and retention change inodes without recalling them, and
+    /// mandatory locking and debugging must see the calls that a holder would omit or postpone.
+    pub const fn allows_leases(&self) -> bool {
+        self.trash.is_none()
+            && self.retention.is_none()
+            && self.mandatory_locking.is_none()
+            && !self.debugging.is_on()
+            && !self.is_thin_arbiter
+    }
+
     /// Whether the brick keeps usage or `trusted.pgfid` xattrs.
     pub(crate) const fn is_accounting(&self) -> bool {
         self.quota.is_accounted || self.counts_parents

@@ -15,17 +15,17 @@ use crate::upcall::UP_ATTR_FLAGS;
 use crate::{Brick, Call};
 
 /// Bits of the request's `valid` mask: `GF_SET_ATTR_*` and `GF_ATTR_*_NOW`.
-const MODE: i32 = 0x1;
+pub const MODE: i32 = 0x1;
 const UID: i32 = 0x2;
 const GID: i32 = 0x4;
-const ATIME: i32 = 0x10;
-const MTIME: i32 = 0x20;
+pub const ATIME: i32 = 0x10;
+pub const MTIME: i32 = 0x20;
 const CTIME: i32 = 0x40;
 const ATIME_NOW: i32 = 0x80;
 const MTIME_NOW: i32 = 0x100;
 
 /// The special `tv_nsec` values `UTIME_OMIT` and `UTIME_NOW` of utimensat(2).
-const OMIT: i64 = 0x3fff_fffe;
+pub const OMIT: i64 = 0x3fff_fffe;
 const NOW: i64 = 0x3fff_ffff;
 
 impl Brick {
@@ -55,6 +55,22 @@ impl Brick {
         if valid & MODE != 0 && call.caller.pid >= 0 && crate::migration::is_link_file(object)? {
             return Err(rustix::io::Errno::STALE);
         }
+        self.setattr_with_retention(call, (object, &pre), (new, valid), |valid| {
+            self.set_attributes(call, object, &pre, new, valid)
+        })?;
+        let post = self.touch(call, object, gfid, TimeScope::Inode)?;
+        self.invalidate_others(call.client.id, gfid, UP_ATTR_FLAGS, &post, &[]);
+        Ok(PrePost { pre, post })
+    }
+
+    fn set_attributes(
+        &self,
+        call: &Call<'_>,
+        object: &Object,
+        pre: &Iatt,
+        new: &Iatt,
+        valid: i32,
+    ) -> Result<()> {
         // A symbolic link has an owner and times, but its mode cannot be set.
         let inode = object.pin()?;
         let is_directory = FileType::from_raw_mode(pre.mode).is_dir();
@@ -82,10 +98,7 @@ impl Brick {
                 inode.fd().set_times(&times)?;
             }
         }
-        self.set_mdata_times(call, object, gfid, new, valid)?;
-        let post = self.touch(call, object, gfid, TimeScope::Inode)?;
-        self.invalidate_others(call.client.id, gfid, UP_ATTR_FLAGS, &post, &[]);
-        Ok(PrePost { pre, post })
+        self.set_mdata_times(call, object, pre.gfid, new, valid)
     }
 
     /// Writes explicitly set times to `trusted.glusterfs.mdata`, even if they are older. Does nothing if the

@@ -8,11 +8,13 @@ use rustix::io::Errno;
 use uuid::Uuid;
 
 use crate::Brick;
+use crate::debugging::Debugging;
 use crate::disk::{Fd, Local};
 use crate::fd_table::OpenInodes;
 use crate::handle::HandleTree;
 use crate::index::Index;
 use crate::locks::Locks;
+use crate::mandatory::MandatoryLocking;
 use crate::object::Object;
 use crate::policy::{CurrentPolicy, Policy};
 use crate::quota::Quota;
@@ -119,6 +121,8 @@ impl Brick {
             statistics: Statistics::default(),
             reserve: ReserveState::default(),
             quota: Quota::default(),
+            mandatory: MandatoryLocking::default(),
+            debugging: Debugging::default(),
         };
         brick.set_policy(policy)?;
         Ok(brick)

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use gluster_format::fop::{StatFs, StatFsOf};
 use rustix::fs::StatVfs;
+use rustix::io::Errno;
 
 use crate::Brick;
 use crate::outcome::Outcome;
@@ -51,6 +52,13 @@ impl Brick {
         let reserve = self.policy().reserve;
         if let Ok(disk) = self.tree.root.fd.statvfs() {
             self.reserve.update(reserve, &disk);
+        }
+    }
+
+    /// Rechecks the reserve after a failure for lack of space, so that the brick stops creating files at once.
+    pub(crate) fn notice_full_disk(&self, errno: Errno) {
+        if errno == Errno::NOSPC {
+            self.check_reserve();
         }
     }
 

@@ -2,6 +2,7 @@
 //! volume top`.
 
 use std::array;
+use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
@@ -92,6 +93,7 @@ struct PeriodCounters {
     reads: [u64; SIZES],
     writes: [u64; SIZES],
     calls: [Latency; OPERATIONS.len()],
+    upcalls: BTreeMap<&'static str, u64>,
 }
 
 impl PeriodCounters {
@@ -103,6 +105,7 @@ impl PeriodCounters {
             reads: [0; SIZES],
             writes: [0; SIZES],
             calls: [Latency::default(); OPERATIONS.len()],
+            upcalls: BTreeMap::new(),
         }
     }
 
@@ -144,6 +147,7 @@ impl PeriodCounters {
             reads: self.reads,
             writes: self.writes,
             calls: calls.collect(),
+            upcalls: self.upcalls.iter().map(|(name, count)| ((*name).to_owned(), *count)).collect(),
         }
     }
 }
@@ -198,6 +202,13 @@ impl Statistics {
         if value >= u128::from(fastest.value) {
             *fastest = TopScore { value: value as u64, ..now };
         }
+    }
+
+    /// Adds to one of [`gluster_format::statistics::UPCALLS`].
+    pub fn record_upcalls(&self, name: &'static str, count: u64) {
+        let mut counters = self.counters();
+        *counters.cumulative.upcalls.entry(name).or_default() += count;
+        *counters.interval.upcalls.entry(name).or_default() += count;
     }
 
     fn profile(&self, starts_interval: bool) -> [Period; 2] {

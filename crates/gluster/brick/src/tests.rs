@@ -1,7 +1,9 @@
 //! Tests races and power failures between the creation of a name and the rest of its inode.
 
 use gluster_format::dict::{Dict, Value};
-use gluster_format::fop::{ANONYMOUS_FD, Lookup, MkDir, MkNod, Rename, SetXattr, SymLink, Write, XattrOp};
+use gluster_format::fop::{
+    ANONYMOUS_FD, Lookup, MkDir, MkNod, Rename, Request, SetXattr, SymLink, Write, XattrOp,
+};
 use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, ROOT, brick};
 use rustix::fs::FileType;
@@ -10,6 +12,7 @@ use tempfile::TempDir;
 use uuid::Uuid;
 
 use crate::migration::AVOID_OVERWRITE;
+use crate::test_brick::TestBrick;
 use crate::{Brick, BrickConfig, Call, Client, ClientId, Policy};
 
 /// Whether the test runs as root, which creating files on a brick requires. Prints a skip message otherwise.
@@ -205,4 +208,32 @@ fn a_start_removes_directories_among_the_unlinked_files() {
     Brick::open(options(&brick_dir), Policy::default()).expect("a brick");
     assert_eq!(std::fs::read_dir(unlinked).unwrap().count(), 0);
     assert!(brick_dir.path().join("kept").exists());
+}
+
+#[test]
+fn a_changed_xattr_is_invalidated_and_counted() {
+    let invalidation_timeout = Some(std::time::Duration::from_secs(600));
+    let policy = Policy { invalidation_timeout, ..Policy::default() };
+    let Some(served) = TestBrick::new("a_changed_xattr_is_invalidated_and_counted", policy) else { return };
+    let gfid: Gfid = served.create("file").gfid;
+    served.record_access(ClientId(2), gfid);
+    let values = Dict::from_iter([(&b"trusted.a"[..], Value::text("1"))]);
+    let response = served.send(&Request::SetXattr(SetXattr { gfid, values, ..SetXattr::default() }), &[]);
+    assert_eq!(response.upcalls.iter().map(|upcall| upcall.client).collect::<Vec<_>>(), [ClientId(2)]);
+    let [total, _] = served.profile(false);
+    assert_eq!(Vec::from_iter(total.upcalls), [("CI_IATT".to_owned(), 1), ("CI_XATTR".to_owned(), 1)]);
+}
+
+#[test]
+fn a_directory_that_was_removed_on_the_brick_is_not_found_by_gfid() {
+    let Some(served) = TestBrick::new("a_directory_that_was_removed", Policy::default()) else { return };
+    let gfid: Gfid = Uuid::new_v4().into_bytes();
+    let (name, xdata) = (b"gone"[..].into(), gfid_xdata(&gfid));
+    let mkdir = Request::MkDir(MkDir { parent: ROOT, mode: 0o755, name, xdata, ..MkDir::default() });
+    let lookup = Request::Lookup(Lookup { gfid, ..Lookup::default() });
+    for _ in 0..2 {
+        assert_eq!([served.call(&mkdir), served.call(&lookup)], [Ok(0), Ok(0)]);
+        std::fs::remove_dir(served.path_of("gone")).unwrap();
+        assert_eq!(served.call(&lookup), Err(Errno::NOENT));
+    }
 }

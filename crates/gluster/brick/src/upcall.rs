@@ -25,11 +25,23 @@ pub const UP_TIMES: u32 = 0x10;
 pub const UP_NLINK_FLAGS: u32 = 0x211;
 /// The `UP_*` flags for a rename, including both parents' times.
 pub const UP_RENAME_FLAGS: u32 = 0x280;
+/// The `UP_*` flags for a changed and a removed xattr. Without names, they invalidate all cached xattrs.
+pub const UP_XATTR: u32 = 0x400;
+pub const UP_XATTR_RM: u32 = 0x800;
 /// The `UP_*` flag that invalidates all cached attributes of the inode.
 pub const UP_INVAL_ATTR: u32 = 0x2000;
 
 /// Tells a client that the brick no longer tracks the inode.
 const UP_FORGET: u32 = 0x100;
+
+/// The profile's counters of invalidations, each with the flags that it counts.
+const COUNTERS: [(&str, u32); 5] = [
+    ("CI_IATT", 0x3f),
+    ("CI_XATTR", UP_XATTR | UP_XATTR_RM),
+    ("CI_RENAME", 0x80),
+    ("CI_UNLINK", 0x1),
+    ("CI_FORGET", UP_FORGET),
+];
 
 /// The event type `GF_UPCALL_CACHE_INVALIDATION`.
 const CACHE_INVALIDATION_EVENT: u32 = 1;
@@ -66,37 +78,41 @@ impl UpcallRegistry {
         std::mem::take(&mut self.state().upcalls)
     }
 
-    fn record_access(&self, gfid: Gfid, client: ClientId, timeout: Duration) {
+    /// Returns the number of clients that are told to forget an evicted inode.
+    fn record_access(&self, gfid: Gfid, client: ClientId, timeout: Duration) -> usize {
         let (mut state, now) = (self.state(), Instant::now());
         if let Some(seen) = state.accesses.get_mut(&gfid) {
             seen.retain(|(other, accessed_at)| {
                 *other != client && now.duration_since(*accessed_at) < timeout
             });
-            return seen.push((client, now));
+            seen.push((client, now));
+            return 0;
         }
-        if let Some((old, seen)) = state.accesses.push(gfid, vec![(client, now)]) {
-            let upcalls = seen
-                .into_iter()
-                .map(|(client, _)| invalidation(client, old, UP_FORGET, timeout, &Iatt::default(), &[]));
-            state.upcalls.extend(upcalls);
-        }
+        let Some((old, seen)) = state.accesses.push(gfid, vec![(client, now)]) else { return 0 };
+        let forget =
+            |(client, _): &LastAccess| invalidation(*client, old, UP_FORGET, timeout, &Iatt::default(), &[]);
+        state.upcalls.extend(seen.iter().map(forget));
+        seen.len()
     }
 
-    /// Queues an upcall for every client but `client` that has accessed the inode within `timeout`.
+    /// Queues an upcall for every client but `client` that has accessed the inode within `timeout`. Returns
+    /// their number.
     fn notify_others(
         &self,
         gfid: Gfid,
         client: ClientId,
         timeout: Duration,
         upcall: impl Fn(ClientId) -> Upcall,
-    ) {
+    ) -> usize {
         let (mut state, now) = (self.state(), Instant::now());
-        let Some(seen) = state.accesses.peek(&gfid) else { return };
+        let Some(seen) = state.accesses.peek(&gfid) else { return 0 };
         let others = seen
             .iter()
             .filter(|(other, accessed_at)| *other != client && now.duration_since(*accessed_at) < timeout);
         let upcalls: Vec<Upcall> = others.map(|(other, _)| upcall(*other)).collect();
+        let count: usize = upcalls.len();
         state.upcalls.extend(upcalls);
+        count
     }
 }
 
@@ -127,7 +143,7 @@ impl Brick {
     /// Records that a client may now cache the inode's attributes.
     pub(crate) fn record_access(&self, client: ClientId, gfid: Gfid) {
         if let Some(timeout) = self.policy().invalidation_timeout {
-            self.upcall_registry.record_access(gfid, client, timeout);
+            self.count_invalidations(UP_FORGET, self.upcall_registry.record_access(gfid, client, timeout));
         }
     }
 
@@ -143,6 +159,12 @@ impl Brick {
     ) {
         let Some(timeout) = self.policy().invalidation_timeout else { return };
         let upcall = |other| invalidation(other, gfid, flags, timeout, attributes, parents);
-        self.upcall_registry.notify_others(gfid, client, timeout, upcall);
+        self.count_invalidations(flags, self.upcall_registry.notify_others(gfid, client, timeout, upcall));
+    }
+
+    fn count_invalidations(&self, flags: u32, count: usize) {
+        for (name, _) in COUNTERS.iter().filter(|(_, counted)| count > 0 && flags & counted != 0) {
+            self.statistics.record_upcalls(name, count as u64);
+        }
     }
 }

@@ -15,7 +15,7 @@ use crate::disk::EMPTY_PATH;
 use crate::object::Object;
 use crate::outcome::{Outcome, Success};
 use crate::quota::is_bookkeeping;
-use crate::upcall::UP_ATTR_FLAGS;
+use crate::upcall::{UP_ATTR_FLAGS, UP_XATTR, UP_XATTR_RM};
 use crate::{Brick, Call};
 
 /// The xdata key that requests the pre-op and post-op attributes.
@@ -70,6 +70,7 @@ impl Brick {
         if !request_xdata.contains(INTERNAL_FOP) {
             values.pairs.iter().try_for_each(|(key, _)| self.protect_quota_xattr(call, key))?;
         }
+        values.pairs.iter().try_for_each(|(key, _)| self.protect_fencing_xattr(call, key))?;
         let pre = self.attributes(object, gfid)?;
         for (key, value) in &values.pairs {
             let key = std::str::from_utf8(key).map_err(|_| Errno::INVAL)?;
@@ -78,7 +79,7 @@ impl Brick {
         }
         let post = self.touch(call, object, gfid, TimeScope::Inode)?;
         // Setting an ACL can change the mode.
-        self.invalidate_others(call.client.id, gfid, UP_ATTR_FLAGS, &post, &[]);
+        self.invalidate_others(call.client.id, gfid, UP_ATTR_FLAGS | UP_XATTR, &post, &[]);
         Ok(Success::with_xdata((), iatt_xdata(pre, post)))
     }
 
@@ -146,6 +147,7 @@ impl Brick {
         request_xdata: &Dict<'_>,
     ) -> Outcome<()> {
         self.protect_quota_xattr(call, name)?;
+        self.protect_fencing_xattr(call, name)?;
         // Metadata self-heal removes in bulk: the name is empty and xdata lists the xattrs.
         let is_bulk = name.is_empty() && !request_xdata.is_absent;
         let names: Vec<&[u8]> =
@@ -171,7 +173,7 @@ impl Brick {
         }
         let post = self.touch(call, object, gfid, TimeScope::Inode)?;
         // Removing an ACL can change the mode.
-        self.invalidate_others(call.client.id, gfid, UP_ATTR_FLAGS, &post, &[]);
+        self.invalidate_others(call.client.id, gfid, UP_ATTR_FLAGS | UP_XATTR_RM, &post, &[]);
         Ok(Success::with_xdata((), iatt_xdata(pre, post)))
     }
 
@@ -231,7 +233,9 @@ impl Brick {
         if PATHINFO.contains(&name) {
             let base = self.config.directory.display();
             let path = String::from_utf8_lossy(&self.paths(object, gfid)?).into_owned();
-            return Ok(Value::text(format!("<POSIX({base}):{}:{base}{path}>", self.config.host)));
+            let id: Option<Uuid> = self.config.server.filter(|_| self.policy().names_server_by_uuid);
+            let server: String = id.map_or_else(|| self.config.host.clone(), |id| id.to_string());
+            return Ok(Value::text(format!("<POSIX({base}):{server}:{base}{path}>")));
         }
         if PATH.contains(&name) {
             return Ok(Value::text(self.paths(object, gfid)?));

@@ -9,11 +9,12 @@ use support::Support::{self, Implemented};
 use support::Unsupported;
 
 use crate::options::translators::{base, generated_option};
-use crate::options::{self, VolumeOption, translator_option, translator_support};
+use crate::options::{self, VolumeOption, class, translator_option, translator_support};
 
 const PROTOCOL_CLIENT: &str = "protocol/client";
 const REPLICATE: &str = "cluster/replicate";
 const DISTRIBUTE: &str = "cluster/distribute";
+const NUFA: &str = "cluster/nufa";
 const DISPERSE: &str = "cluster/disperse";
 const SHARD: &str = "features/shard";
 
@@ -76,6 +77,9 @@ fn enabling_option(kind: &str) -> Option<&'static str> {
 
 /// Lists the settings of one translator in a client volfile that Lockstep does not support.
 pub fn unsupported_in(node: &Volume) -> Vec<Unsupported> {
+    if node.kind.starts_with("debug/") && !OTHER_TRANSLATORS.contains(&node.kind.as_str()) {
+        return class::DEBUGGING.check(&node.kind).into_iter().collect();
+    }
     if !STORAGE_TRANSLATORS.contains(&base(&node.kind)) {
         let name = |found: Unsupported| match enabling_option(&found.setting) {
             Some(key) => Unsupported { setting: format!("{key} ({})", found.setting), ..found },
@@ -126,7 +130,7 @@ pub fn check_override(pattern: &str, name: &str, value: &str) -> Result<(), Over
         let is_named: bool = kind.split_once('/').is_some_and(|(_, suffix)| pattern.contains(suffix));
         !kind.starts_with("performance/") || is_named || settable(kind, name).is_some()
     };
-    let mut kinds = STORAGE_TRANSLATORS.into_iter().chain(OTHER_TRANSLATORS).filter(has_option);
+    let mut kinds = STORAGE_TRANSLATORS.into_iter().chain([NUFA]).chain(OTHER_TRANSLATORS).filter(has_option);
     match kinds.find_map(|kind| Some((kind, support(kind, name, value)?))).ok_or(OverrideError::Unknown)? {
         (_, Support::Unsupported(risk, reason)) => Err(OverrideError::Unsupported(risk, reason)),
         (kind, _) => {
@@ -165,6 +169,7 @@ mod tests {
     fn tuning_and_neutral_values_pass() {
         for (kind, name, value) in [
             ("performance/readdir-ahead", "performance.readdir-ahead", "on"),
+            (NUFA, "local-volume-name", "v-client-1"),
             (REPLICATE, "consistent-io", "no"),
             (REPLICATE, "arbiter-count", "1"),
             (PROTOCOL_CLIENT, "transport-type", "tcp"),
@@ -176,9 +181,14 @@ mod tests {
     }
 
     #[test]
+    fn a_client_runs_no_debugging_translator() {
+        assert_eq!(found("debug/error-gen", "failure", "5"), [("debug/error-gen".to_owned(), Degraded)]);
+    }
+
+    #[test]
     fn a_placement_policy_does_not_hide_the_options_below_it() {
         let risks: Vec<Risk> =
-            found("cluster/nufa", "xattr-name", "other").into_iter().map(|found| found.1).collect();
+            found("cluster/switch", "xattr-name", "other").into_iter().map(|found| found.1).collect();
         assert_eq!(risks, [Degraded, Unsafe]);
     }
 }

@@ -2,6 +2,7 @@
 
 mod check;
 pub(crate) mod class;
+mod modes;
 mod nearest;
 mod release;
 mod table;
@@ -11,6 +12,7 @@ pub(crate) mod translators;
 use support::Support;
 
 pub use check::{boolean, seconds, size_bytes};
+pub use modes::DEBUG_POSITIONS;
 pub use release::{OP_VERSION_10, OP_VERSION_11, Release, op_versions, raises_op_versions};
 pub use table::TABLE;
 pub(crate) use translators::matches_pattern;
@@ -61,7 +63,9 @@ impl VolumeOption {
             |neutral: &str| neutral == value || boolean(neutral).is_some_and(|on| boolean(value) == Some(on));
         match self.support {
             Support::Unsupported(..) if self.neutral_value().is_some_and(is_same) => NEUTRAL,
-            support => tls::support(self.name.trim_start_matches('!'), value).unwrap_or(support),
+            support => (tls::support(self.name.trim_start_matches('!'), value))
+                .or_else(|| modes::support(self.name, value))
+                .unwrap_or(support),
         }
     }
 }

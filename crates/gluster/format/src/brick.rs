@@ -15,6 +15,8 @@ pub const VOLUME_ID: &str = "trusted.glusterfs.volume-id";
 pub const MDATA: &str = "trusted.glusterfs.mdata";
 /// Prefix of the xattrs that record a file's hard links, one each. The value is `<parent gfid>/<name>`.
 pub const GFID2PATH: &str = "trusted.gfid2path.";
+/// With mandatory locking, a file that has this xattr serves only the I/O of a lock's holder.
+pub const FENCED: &str = "trusted.glusterfs.enforce-mandatory-lock";
 /// Whether an xattr records an inode's identity or location. Clients may not change these.
 pub fn is_identity(name: &str) -> bool {
     [GFID, VOLUME_ID].contains(&name) || name.starts_with(GFID2PATH)

@@ -7,6 +7,10 @@ use crate::xdr::structures;
 /// and `IATT_GFID`.
 pub const BASIC: u64 = 0x17ff;
 
+/// Lockstep's addition to [`Iatt::flags`] in the reply to a named LOOKUP: `features.ctime` is on, but the inode has
+/// no stored times yet. GlusterFS ignores it.
+pub const LACKS_STORED_TIMES: u64 = 1 << 63;
+
 structures! {
     /// An inode's attributes, as lstat(2) returns them (`gfx_iattx`). Sizes are in bytes, `blocks` in units
     /// of 512 bytes.

@@ -1,5 +1,7 @@
 //! A brick's profile statistics, in the dictionary format that `debug/io-stats` sends to `glusterd`.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use crate::dict::{Dict, Value};
@@ -70,6 +72,10 @@ pub const OPERATIONS: [&str; 59] = [
     "COPY_FILE_RANGE",
 ];
 
+/// The names of the counters of upcalls, indexed by `gf_upcall_flags_t`. `CI` is a cache invalidation.
+pub const UPCALLS: [&str; 8] =
+    ["NULL", "UPCALL", "CI_IATT", "CI_XATTR", "CI_RENAME", "CI_UNLINK", "CI_FORGET", "LEASE_RECALL"];
+
 /// A brick's I/O statistics over one interval, or since it started.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
 pub struct Period {
@@ -84,6 +90,9 @@ pub struct Period {
     pub writes: [u64; SIZES],
     /// One entry for each operation that was called at least once.
     pub calls: Vec<FopStats>,
+    /// The counters of [`UPCALLS`] that are not zero.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub upcalls: BTreeMap<String, u64>,
 }
 
 /// The call count and latency of one file operation.
@@ -121,6 +130,11 @@ impl Period {
             add(of("minlatency"), Value::Double(calls.min_ns));
             add(of("maxlatency"), Value::Double(calls.max_ns));
         }
+        for (kind, name) in UPCALLS.into_iter().enumerate() {
+            if let Some(count) = self.upcalls.get(name) {
+                add(format!("{number}-{kind}-upcall-hits"), Value::Uint(*count));
+            }
+        }
     }
 
     /// Reads the statistics in a reply dictionary: first the cumulative ones, then the interval's.
@@ -146,6 +160,8 @@ impl Period {
                 max_ns: time("maxlatency"),
             })
         });
+        let upcalls = (UPCALLS.into_iter().enumerate())
+            .map(|(kind, name)| (name.to_owned(), count(format!("{kind}-upcall-hits"))));
         Self {
             interval: u32::try_from(number).ok(),
             duration_s: count("duration".into()),
@@ -154,6 +170,7 @@ impl Period {
             reads: sizes("read"),
             writes: sizes("write"),
             calls: calls.collect(),
+            upcalls: upcalls.filter(|(_, count)| *count != 0).collect(),
         }
     }
 }
@@ -166,6 +183,7 @@ mod tests {
     fn statistics_round_trip() {
         let mut whole = Period { duration_s: 7, read_bytes: 5000, ..Period::default() };
         whole.reads[12] = 1;
+        whole.upcalls.insert("CI_XATTR".to_owned(), 2);
         whole.calls =
             vec![FopStats { operation: 12, count: 1, mean_ns: 1500.5, min_ns: 1500.5, max_ns: 1500.5 }];
         let since = Period { interval: Some(3), ..whole.clone() };

@@ -11,6 +11,7 @@ mod hostile;
 mod monitor;
 mod quotad;
 mod report;
+mod statistics_file;
 mod status;
 mod throughput;
 mod volfile;
@@ -126,7 +127,7 @@ impl BrickService {
             options.directory.display(),
             export.name
         );
-        let has_trash: bool = policy.trash.is_some();
+        let allows_leases: bool = policy.allows_leases();
         if let Some(brick) = self.bricks[number].brick() {
             brick.set_policy(policy)?;
         }
@@ -134,9 +135,9 @@ impl BrickService {
         export.set_access_policy(Arc::clone(&terms));
         for connection in self.connections_to(number) {
             let Some(binding) = connection.session().binding.get() else { continue };
-            if binding.has_leases && (terms.maps_callers() || has_trash) {
+            if binding.has_leases && (terms.maps_callers() || !allows_leases) {
                 tracing::info!(
-                    "disconnecting client {} at {:?}: leases are unavailable with mapped credentials or a trash",
+                    "disconnecting client {} at {:?}: leases are unavailable with the new volume options",
                     connection.id,
                     connection.peer
                 );
@@ -171,12 +172,16 @@ impl BrickService {
         let _ = self.server.set(Arc::downgrade(server));
     }
 
-    /// Writes a statedump for each brick to its `statedump-path` or else to `default`, named as upstream does:
-    /// `PATH.PID.dump.TIME`.
+    /// Writes a statedump for each brick to the `path` in `default`'s glusterdump.options, to its
+    /// `statedump-path` or else to `default`, named as upstream does: `PATH.PID.dump.TIME`.
     ///
     /// # Errors
     /// If a file cannot be written.
     pub fn write_statedumps(&self, default: &Path) -> io::Result<()> {
+        let settings: String =
+            std::fs::read_to_string(default.join("glusterdump.options")).unwrap_or_default();
+        let chosen: Option<&Path> =
+            settings.lines().find_map(|line| line.strip_prefix("path=")).map(Path::new);
         let now = Timestamp::now();
         let time = now.strftime("%F %T.%6f +0000");
         for (number, entry) in self.bricks.iter().enumerate() {
@@ -193,7 +198,7 @@ impl BrickService {
             let mut options = std::fs::File::options();
             options.write(true).create(true).truncate(true).mode(0o600);
             let policy = served.access_policy();
-            let directory: &Path = policy.statedump_directory.as_deref().unwrap_or(default);
+            let directory: &Path = chosen.or(policy.statedump_directory.as_deref()).unwrap_or(default);
             options.open(directory.join(name))?.write_all(text.as_bytes())?;
         }
         Ok(())

@@ -260,6 +260,10 @@ fn write_period(period: &Period, text: &mut String) {
             of.mean_ns, of.min_ns, of.max_ns, of.count
         );
     }
+    for (name, count) in &period.upcalls {
+        let _ =
+            writeln!(text, "{0:>10.2} {0:>10.2} ns {0:>10.2} ns {0:>10.2} ns {count:>14} {name:>11}", 0.0);
+    }
     let _ = write!(
         text,
         " \n{:>12}: {} seconds\n{:>12}: {} bytes\n{:>12}: {} bytes\n \n",

@@ -23,6 +23,8 @@ pub struct PosixLock {
     /// An id of the GlusterFS mount that requested the lock, if the client has sent one. It lets the brick
     /// recognize the same lock owner on another connection.
     pub mount: Option<u64>,
+    /// The application asked for a lock that also governs reads and writes.
+    pub is_mandatory: bool,
 }
 
 impl PosixLock {
@@ -76,6 +78,11 @@ impl PosixLocks {
         Ok(LockResult::Done(self.grant_blocked()))
     }
 
+    /// Drops the granted locks that conflict with `new`, which the caller must set next.
+    pub fn preempt(&mut self, new: &PosixLock) {
+        self.held.retain(|held| !new.conflicts(held));
+    }
+
     /// Applies `new` to its owner's overlapping locks: merges those of the same type and trims the others.
     fn replace(&mut self, mut new: PosixLock) {
         let mut kept = Vec::with_capacity(self.held.len() + 2);
@@ -84,7 +91,7 @@ impl PosixLocks {
                 kept.push(old);
                 continue;
             }
-            if old.kind == new.kind {
+            if (old.kind, old.is_mandatory) == (new.kind, new.is_mandatory) {
                 new.range = new.range.joined(old.range);
                 continue;
             }
@@ -157,7 +164,7 @@ mod tests {
 
     fn lock(kind: LockKind, first: u64, last: u64, fd: i64) -> PosixLock {
         let owner = Owner { client: ClientId(1), name: vec![7] };
-        PosixLock { owner, range: Range { first, last }, kind, pid: 9, fd, mount: None }
+        PosixLock { owner, range: Range { first, last }, kind, pid: 9, fd, mount: None, is_mandatory: false }
     }
 
     fn held(locks: &PosixLocks) -> Vec<(u64, u64)> {

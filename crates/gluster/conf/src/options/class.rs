@@ -12,7 +12,7 @@ pub const DISK_IO: Support = NoEffect("it selects how GlusterFS's bricks submit 
 pub const LOGGING: Support = NoEffect("Lockstep's daemons have log settings of their own");
 pub const LOOKUPS: Support = NoEffect("it tunes how GlusterFS's client searches and lists directories");
 pub const MEMORY: Support = NoEffect("it tunes the memory use of GlusterFS's processes");
-pub const MULTIPLEXING: Support = NoEffect("Lockstep starts one process for each brick");
+pub const MULTIPLEXING: Support = NoEffect("it tunes how GlusterFS's glusterd attaches bricks");
 pub const REPLICATION: Support =
     NoEffect("it tunes how GlusterFS's client batches locks, changelogs and heals");
 pub const STATISTICS: Support =
@@ -23,14 +23,11 @@ pub const DISPERSAL: Support = NoEffect("it tunes how GlusterFS's client caches,
 
 // Lockstep behaves the same with either value.
 pub const ALWAYS_DIRTY: Support = NoEffect("every change of a dispersed file sets the dirty mark");
-pub const ALWAYS_DURABLE: Support =
-    NoEffect("a rebalance always flushes a copy before it removes the source");
+pub const ALWAYS_JSON: Support = NoEffect("statistics files are always in JSON");
 pub const ALWAYS_NAMES: Support = NoEffect("bricks always record the names of a file");
 pub const ALWAYS_SHA256: Support = NoEffect("bricks always use SHA-256 for heal checksums");
 pub const DH_PARAMETERS: Support = NoEffect("Lockstep's key exchange uses only elliptic curves");
 pub const FORCE_MIGRATION: Support = NoEffect("a rebalance moves files safely while they are written");
-pub const FRAGMENT_HEALS: Support =
-    NoEffect("mounts heal only names, and the self-heal daemon heals the rest");
 pub const LOCK_MIGRATION: Support = NoEffect("a rebalance leaves locked files where they are");
 pub const SAME_TIMES: Support = NoEffect("features.ctime already gives all replicas the same times");
 pub const SEND_GIDS: Support = NoEffect("it follows from server.manage-gids");
@@ -40,13 +37,11 @@ pub const FOR_BITROT: Support = NoEffect("it applies only with features.bitrot")
 pub const FOR_CHANGELOG: Support = NoEffect("it applies only with changelog.changelog or geo-replication");
 pub const FOR_CLOUDSYNC: Support = NoEffect("it applies only with features.cloudsync");
 pub const FOR_COMPRESSION: Support = NoEffect("it applies only with network.compression");
-pub const FOR_DEBUGGING: Support = NoEffect("it applies only with a debugging translator");
 pub const FOR_HALO: Support = NoEffect("it applies only with cluster.halo-enabled");
 pub const FOR_LEASES: Support = NoEffect("it applies only with features.leases");
 pub const FOR_NFS: Support = NoEffect("it applies only with nfs.disable off");
-pub const FOR_PLACEMENT: Support = NoEffect("it applies only with cluster.nufa or cluster.switch");
+pub const FOR_PLACEMENT: Support = NoEffect("it applies only with cluster.switch");
 pub const FOR_PROXY: Support = NoEffect("it applies only with config.gfproxyd");
-pub const FOR_RETENTION: Support = NoEffect("it applies only with features.worm-file-level");
 pub const FOR_REVOCATION: Support = NoEffect("it applies only with lock revocation");
 pub const FOR_SIMPLE_QUOTA: Support = NoEffect("it applies only with simple quota");
 pub const FOR_SNAPSHOTS: Support = NoEffect("it applies only to snapshots");
@@ -59,9 +54,6 @@ pub const COMPRESSION: Support = Unsupported(Unsafe, "Lockstep does not compress
 pub const GEO_REPLICATION: Support =
     Unsupported(Unsafe, "Lockstep has no geo-replication, and the secondary would miss changes");
 pub const LAYOUT_NAME: Support = Unsupported(Unsafe, "Lockstep keeps layouts only in trusted.glusterfs.dht");
-pub const MANDATORY_LOCKS: Support = Unsupported(Unsafe, "Lockstep's file locks are advisory");
-pub const RETENTION: Support =
-    Unsupported(Unsafe, "Lockstep makes only whole volumes write-once, with features.worm");
 pub const SIMPLE_QUOTA: Support =
     Unsupported(Unsafe, "Lockstep has only the quota of `gluster volume quota`, not simple quota");
 
@@ -69,14 +61,15 @@ pub const SIMPLE_QUOTA: Support =
 pub const BARRIER: Support = Unsupported(Degraded, "bricks cannot hold back replies for a snapshot");
 pub const CHANGELOG: Support = Unsupported(Degraded, "bricks keep no journal of changes");
 pub const DEBUGGING: Support =
-    Unsupported(Degraded, "Lockstep does not trace calls or inject faults in volumes");
+    Unsupported(Degraded, "Lockstep traces calls and injects faults only above a translator of a brick");
 pub const GANESHA: Support = Unsupported(Degraded, "Lockstep does not manage NFS-Ganesha exports");
 pub const HALO: Support = Unsupported(Degraded, "Lockstep writes to all replicas, whatever their latency");
 pub const LEASES: Support = Unsupported(Degraded, "bricks grant no leases to Samba or NFS-Ganesha");
 pub const NFS: Support = Unsupported(Degraded, "Lockstep has no NFS server");
 pub const NO_ACL: Support = Unsupported(Degraded, "bricks always check permissions");
-pub const PATH_FORMAT: Support = Unsupported(Degraded, "bricks report paths only in the default format");
-pub const PLACEMENT: Support = Unsupported(Degraded, "Lockstep places files only by the hash of their names");
+pub const PATH_FORMAT: Support = Unsupported(Degraded, "bricks always separate paths by colons");
+pub const PLACEMENT: Support =
+    Unsupported(Degraded, "Lockstep does not place files by patterns of their names");
 pub const PROXY: Support = Unsupported(Degraded, "Lockstep has no gfproxy daemon");
 pub const REVOCATION: Support = Unsupported(Degraded, "bricks never revoke the locks of a connected client");
 pub const SAMBA: Support = Unsupported(Degraded, "Lockstep does not run the hook that adds Samba shares");

@@ -17,13 +17,13 @@ const UNKNOWN_OPTION: Support = Support::Unsupported(Degraded, "Lockstep does no
 const TRANSLATORS: &[(&str, Support)] = &[
     ("cluster/disperse", Implemented),
     ("cluster/distribute", Implemented),
-    ("cluster/nufa", class::PLACEMENT),
+    ("cluster/nufa", Implemented),
     ("cluster/replicate", Implemented),
     ("cluster/switch", class::PLACEMENT),
-    ("debug/delay-gen", class::DEBUGGING),
-    ("debug/error-gen", class::DEBUGGING),
+    ("debug/delay-gen", Implemented),
+    ("debug/error-gen", Implemented),
     ("debug/io-stats", Implemented),
-    ("debug/trace", class::DEBUGGING),
+    ("debug/trace", Implemented),
     ("features/access-control", Implemented),
     ("features/arbiter", Implemented),
     ("features/barrier", IDLE),
@@ -74,6 +74,7 @@ const FIXED_VALUE: Support = NoEffect("glusterd always writes the value that Loc
 /// Translator options that no volume option sets under that name: translator, name and support class. `*`
 /// matches any text, and the first match wins. An unsupported option is accepted while it is off.
 const GENERATED: &[(&str, &str, Support)] = &[
+    ("cluster/disperse", "ec-read-mask", Implemented),
     ("cluster/disperse", "iam-self-heal-daemon", FIXED_VALUE),
     ("cluster/disperse", "redundancy", Implemented),
     ("cluster/distribute", "assert-no-child-down", ASSERTION),

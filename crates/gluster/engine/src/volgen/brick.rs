@@ -1,9 +1,9 @@
 //! Generates a brick's volfile.
 
 use gluster_api::{Brick, Volume};
-use gluster_conf::options;
+use gluster_conf::options::{self, DEBUG_POSITIONS, TABLE};
 
-use super::{Graph, set, set_tls};
+use super::{Graph, Node, set, set_tls};
 
 /// The server-specific inputs of a brick's volfile.
 #[derive(Clone, Copy, Debug)]
@@ -93,12 +93,28 @@ pub(super) fn graph<'a>(volume: &'a Volume, brick: &Brick, context: &BrickContex
     }
     graph.add_as("debug/io-stats", path, &[("unique-id", path), ("volume-id", &id)]);
     graph.server(brick, context);
+    graph.insert_debugging();
     graph.apply_io_stats_options(set_options, "brick");
     graph.apply_options(set_options, |_| None);
     graph
 }
 
 impl Graph<'_> {
+    /// Inserts each debugging translator above the translator that its option names, or where that one would be.
+    fn insert_debugging(&mut self) {
+        let rank = |name: &str| DEBUG_POSITIONS.iter().position(|position| *position == name);
+        let suffix = |kind: &'_ str| kind.split_once('/').map_or(String::new(), |(_, name)| name.to_owned());
+        for option in TABLE.iter().filter(|option| option.name == "!debug") {
+            let Some(own) = options::value(&self.volume.options, option.key).and_then(rank) else { continue };
+            let is_above = |node: &Node| rank(&suffix(&node.kind)).is_some_and(|other| other > own);
+            let at: usize = self.nodes.iter().position(is_above).unwrap_or(self.nodes.len() - 1);
+            let name: String = format!("{}-{}", self.volume.name, suffix(option.translator));
+            let mut node = Node::new(&name, option.translator);
+            node.subvolumes = std::mem::replace(&mut self.nodes[at].subvolumes, vec![name]);
+            self.nodes.insert(at, node);
+        }
+    }
+
     /// Adds `protocol/server` with the brick's access rules.
     fn server(&mut self, brick: &Brick, context: &BrickContext<'_>) {
         let volume = self.volume;

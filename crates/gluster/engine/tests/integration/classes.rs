@@ -5,7 +5,7 @@ use gluster_api::{Volume, VolumeState};
 use gluster_conf::findings::{self, Component, Finding};
 use gluster_conf::options;
 use gluster_conf::options::Release::V10;
-use gluster_conf::store::{COMPANIONS, FileKind};
+use gluster_conf::store::FileKind;
 use gluster_engine::pool::{Change, Peer, Pool, QuotaChange};
 use gluster_engine::store;
 use gluster_engine::volgen::{self, BrickContext, Trust};
@@ -124,8 +124,8 @@ fn setting_something_unsupported_is_refused_by_name() {
     for (key, value) in [
         ("network.compression", "enable"),
         ("feature.simple-quota-pass-through", "off"),
-        ("features.worm-file-level", "1"),
-        ("locks.mandatory-locking", "forced"),
+        ("debug.trace", "client"),
+        ("locks.mandatory-locking", "on"),
         ("nfs.disable", "off"),
         ("config.transport", "tcp,rdma"),
         ("cluster.enable-shared-storage", "enable"),
@@ -144,7 +144,9 @@ fn tuning_and_switching_off_are_accepted() {
         ("cluster.rmdir-optimize", "off"),
         ("network.compression", "No"),
         ("nfs.disable", "true"),
-        ("cluster.nufa", "off"),
+        ("cluster.switch", "off"),
+        ("debug.trace", "off"),
+        ("locks.mandatory-locking", "file"),
         ("config.transport", "tcp"),
         ("user.cifs", "off"),
     ];
@@ -232,6 +234,29 @@ fn options_for_glusterfs_reach_its_volfiles() {
 }
 
 #[test]
+fn a_debugging_translator_stands_above_the_one_that_it_names() {
+    let volume =
+        with("debug.trace=marker\ndebug.error-gen=posix\ndebug.delay-gen=cdc\ndebug.error-fops=read");
+    let nodes = volfile::parse(&brick_volfile(&volume, false)).expect("a volfile");
+    assert!(nodes.windows(2).all(|pair| pair[1].subvolumes == [pair[0].name.clone()]));
+    let debugging =
+        nodes.iter().filter(|node| node.name.starts_with("webData") && node.kind.starts_with("debug/"));
+    let found: Vec<_> =
+        debugging.map(|node| (&*node.name, &*node.subvolumes[0], node.get("enable"))).collect();
+    assert_eq!(
+        found,
+        [
+            ("webData-error-gen", "webData-posix", Some("read")),
+            ("webData-trace", "webData-marker", None),
+            ("webData-delay-gen", "webData-quota", None),
+        ]
+    );
+    assert!(
+        volume.findings().is_empty() && nodes.iter().all(|node| options::unsupported_in(node).is_empty())
+    );
+}
+
+#[test]
 fn saved_forms_read_like_the_clean_file() {
     let saved = format!("# gr\u{fffd}\r\n\r\n{}", INFO.trim_end().replace('\n', "\r\n"));
     assert_eq!(StoreFile::parse(&saved), StoreFile::parse(INFO));
@@ -240,15 +265,11 @@ fn saved_forms_read_like_the_clean_file() {
 }
 
 #[test]
-fn glusterd_vol_and_the_files_beside_the_store() {
+fn the_options_of_glusterd_vol_have_classes() {
     let risk = |key, value| Finding::of(FileKind::Daemon, key, value).map(|finding| finding.setting.risk);
     assert_eq!([risk("transport-type", "socket,rdma"), risk("rpc-auth-allow-insecure", "yes")], [None; 2]);
     assert_eq!(risk("rpc-auth-allow-insecure", "off"), Some(Risk::Unsafe));
     assert_eq!(risk("no-such-option", "1"), Some(Risk::Degraded));
-    let hooks = COMPANIONS.iter().find(|kind| kind.pattern.starts_with("hooks/")).expect("hooks");
-    let is_named = |name: &str, text| hooks.check(&format!("hooks/1/start/post/{name}"), text).is_some();
-    assert!(!is_named("S30samba-start.sh", "") && !is_named("S29CTDBsetup.sh", "META=\"all\""));
-    assert!(is_named("S40backup.sh", "") && is_named("S29CTDBsetup.sh", "META=\"ctdb\""));
 }
 
 #[test]

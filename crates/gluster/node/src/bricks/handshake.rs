@@ -133,12 +133,11 @@ impl BrickService {
             return Err(SetVolumeError::UnknownSubdirectory(directory));
         }
         // With mapped credentials only the brick can check permissions, so the client must not cache under
-        // leases. Nor may it cache a trash directory, which the brick changes by itself.
+        // leases.
         let has_leases = handshake.contains(lease::FEATURE_KEY)
             && !policy.maps_callers()
             && is_whole
-            && brick.policy().trash.is_none()
-            && !brick.policy().is_thin_arbiter;
+            && brick.policy().allows_leases();
         Ok(Binding {
             number,
             brick,

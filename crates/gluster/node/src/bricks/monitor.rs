@@ -11,6 +11,7 @@ use jiff::Timestamp;
 
 use super::BrickService;
 use super::quotad::Quotad;
+use super::statistics_file::StatisticsFile;
 use gluster_rpc::Server;
 
 /// The interval between checks of the free space and the landfill.
@@ -23,6 +24,8 @@ impl BrickService {
         for number in 0..server.service.bricks.len() {
             let (space, health) = (Arc::downgrade(server), Arc::downgrade(server));
             let (leases, quota) = (Arc::downgrade(server), Arc::downgrade(server));
+            let periodic = Arc::downgrade(server);
+            std::thread::spawn(move || run_periodic_io(&periodic, number));
             std::thread::spawn(move || serve_quota_waiters(&quota, number));
             std::thread::spawn(move || run_lease_clock(&leases, number));
             std::thread::spawn(move || monitor_space(&space, number));
@@ -49,6 +52,17 @@ fn run_lease_clock(server: &Weak<Server<BrickService>>, number: usize) {
             );
             connection.close();
         }
+    }
+}
+
+/// This can block on a disk, which must not delay the lease clock.
+fn run_periodic_io(server: &Weak<Server<BrickService>>, number: usize) {
+    let mut statistics = StatisticsFile::default();
+    loop {
+        std::thread::sleep(gluster_brick::TICK);
+        let (Some(brick), Some(server)) = (brick(server, number), server.upgrade()) else { return };
+        server.service.send_unblocked(brick.retry_locked_io());
+        statistics.update(&brick);
     }
 }
 

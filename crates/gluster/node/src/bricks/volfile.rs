@@ -1,5 +1,7 @@
 //! Parses the volfile that `glusterd` writes for a brick.
 
+mod features;
+
 use std::path::PathBuf;
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
@@ -207,6 +209,12 @@ fn policy(volumes: &[Volume]) -> Result<Policy, VolfileError> {
         counts_parents: is_on(POSIX, "update-link-count-parent").unwrap_or(defaults.counts_parents),
         quota: quota(volumes)?,
         trash: trash(volumes)?,
+        retention: features::retention(volumes)?,
+        mandatory_locking: features::mandatory_locking(volumes)?,
+        debugging: features::debugging(volumes)?,
+        names_server_by_uuid: is_on(POSIX, "node-uuid-pathinfo").unwrap_or(defaults.names_server_by_uuid),
+        statistics_interval: Some(time("debug/io-stats", "ios-dump-interval", Duration::ZERO))
+            .filter(|interval| !interval.is_zero()),
     })
 }
 
@@ -224,15 +232,15 @@ fn parsed<T>(
         .transpose()
 }
 
+fn percent(value: &str) -> Option<f64> {
+    value.strip_suffix('%').unwrap_or(value).parse().ok().filter(|share| (0.0..=100.0).contains(share))
+}
+
 /// Reads the quota options. An invalid one is an error, because a default could suspend the limits unnoticed.
 fn quota(volumes: &[Volume]) -> Result<QuotaPolicy, VolfileError> {
     let defaults = QuotaPolicy::default();
     let time = |key: &'static str| {
         parsed(volumes, QUOTA, key, |value| u64::try_from(seconds(value)?).ok().map(Duration::from_secs))
-    };
-    let percent = |value: &str| {
-        let share: f64 = value.strip_suffix('%').unwrap_or(value).parse().ok()?;
-        (0.0..=100.0).contains(&share).then_some(share as i64)
     };
     Ok(QuotaPolicy {
         is_accounted: parsed(volumes, MARKER, "quota", boolean)?.unwrap_or(defaults.is_accounted),
@@ -241,7 +249,7 @@ fn quota(volumes: &[Volume]) -> Result<QuotaPolicy, VolfileError> {
             .unwrap_or(defaults.version),
         volume: parsed(volumes, QUOTA, "volume-uuid", |name| Some(name.to_owned()))?.unwrap_or_default(),
         default_soft_percent: parsed(volumes, QUOTA, "default-soft-limit", percent)?
-            .unwrap_or(defaults.default_soft_percent),
+            .map_or(defaults.default_soft_percent, |share| share as i64),
         soft_timeout: time("soft-timeout")?.unwrap_or(defaults.soft_timeout),
         hard_timeout: time("hard-timeout")?.unwrap_or(defaults.hard_timeout),
         alert_interval: time("alert-time")?.unwrap_or(defaults.alert_interval),

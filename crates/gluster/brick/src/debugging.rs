@@ -1,0 +1,336 @@
+//! `debug/error-gen`, `debug/delay-gen` and `debug/trace`: fail, delay and record calls on purpose.
+
+use std::collections::VecDeque;
+use std::fmt::Write as _;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use gluster_format::Gfid;
+use gluster_format::fop::{Request, Write};
+use gluster_format::program::Fop;
+use gluster_format::statistics::OPERATIONS;
+use gluster_format::xdr::{Reader, Xdr};
+use jiff::Timestamp;
+use rustix::io::Errno;
+use uuid::Uuid;
+
+use crate::admission::error_response;
+use crate::{Call, Response};
+
+/// How many calls the history holds.
+const HISTORY_MAX: usize = 1024;
+
+/// A traced name is cut to the longest valid one, which bounds the size of the history.
+const NAME_BYTES_MAX: usize = 255;
+
+/// With `random-failure`, the number of calls from one failure to the next.
+const FAILURE_DISTANCE: std::ops::Range<u32> = 3..45;
+
+/// A set of file operations.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct Operations(u64);
+
+impl Operations {
+    /// Every operation.
+    pub const ALL: Self = Self(u64::MAX);
+
+    /// Parses names such as `read,write`. Also returns the names that belong to no operation.
+    pub fn parse(list: &str) -> (Self, Vec<&str>) {
+        let (mut bits, mut unknown): (u64, Vec<&str>) = (0, Vec::new());
+        for name in list.split(',').filter(|name| !name.is_empty()) {
+            match OPERATIONS.iter().position(|known| known.eq_ignore_ascii_case(name)) {
+                Some(number) => bits |= 1 << number,
+                None => unknown.push(name),
+            }
+        }
+        (Self(bits), unknown)
+    }
+
+    /// All other operations.
+    #[must_use]
+    pub const fn complement(self) -> Self {
+        Self(!self.0)
+    }
+
+    const fn contains(self, procedure: Fop) -> bool {
+        self.0 & 1 << procedure.operation() != 0
+    }
+}
+
+/// What `debug/error-gen` does to a call (`error-no`).
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Fault {
+    /// The call fails without being executed.
+    Error(Errno),
+    /// A WRITE stores only the first half of its data. Other calls are not affected.
+    ShortWrite,
+}
+
+/// The options of `debug/error-gen`.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct ErrorPolicy {
+    /// `enable`
+    pub operations: Operations,
+    /// `failure`: the share of the calls that fail. `None` with `random-failure`.
+    pub percent: Option<f64>,
+    pub fault: Fault,
+}
+
+/// The options of `debug/delay-gen`.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct DelayPolicy {
+    /// `enable`
+    pub operations: Operations,
+    /// `delay-percentage`
+    pub percent: f64,
+    /// `delay-duration`
+    pub duration: Duration,
+}
+
+/// The options of `debug/trace`.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct TracePolicy {
+    /// `include-ops` or `exclude-ops`
+    pub operations: Operations,
+    /// `log-file`: calls go to the log.
+    pub is_logged: bool,
+    /// `log-history`: the latest calls appear in statedumps.
+    pub keeps_history: bool,
+}
+
+/// The debugging translators in a brick's volfile.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct DebugPolicy {
+    pub errors: Option<ErrorPolicy>,
+    pub delays: Option<DelayPolicy>,
+    pub trace: Option<TracePolicy>,
+}
+
+impl DebugPolicy {
+    pub(crate) const fn is_on(&self) -> bool {
+        self.errors.is_some() || self.delays.is_some() || self.trace.is_some()
+    }
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// The calls that `debug/error-gen` could have failed, and those that it has.
+    eligible: u64,
+    faulted: u64,
+    /// With `random-failure`, the value of `eligible` at the next failure.
+    next_failure: u64,
+    history: VecDeque<(Timestamp, String)>,
+}
+
+/// The counters and the history of the debugging translators.
+#[derive(Debug, Default)]
+pub struct Debugging(Mutex<State>);
+
+fn is_drawn(percent: f64) -> bool {
+    fastrand::f64() * 100.0 < percent
+}
+
+impl Debugging {
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Passes a request to `serve`, unless it is chosen to fail.
+    pub fn intercept(
+        &self,
+        policy: &DebugPolicy,
+        call: &Call<'_>,
+        request: &Request<'_>,
+        serve: impl FnOnce(&Request<'_>) -> Response,
+    ) -> Response {
+        let procedure: Fop = request.procedure();
+        // A client forgets a descriptor whatever the reply, so the brick must close it.
+        let is_exempt: bool = matches!(procedure, Fop::Release | Fop::ReleaseDir);
+        if let Some(delays) = policy.delays.filter(|_| !is_exempt)
+            && delays.operations.contains(procedure)
+            && is_drawn(delays.percent)
+        {
+            std::thread::sleep(delays.duration);
+        }
+        let fault: Option<Fault> =
+            policy.errors.filter(|_| !is_exempt).and_then(|errors| self.draw_fault(&errors, procedure));
+        let response: Response = match (fault, request) {
+            (Some(Fault::Error(errno)), _) => error_response(request, errno),
+            (Some(Fault::ShortWrite), Request::Write(write)) => {
+                serve(&Request::Write(Write { size: write.size / 2, ..write.clone() }))
+            }
+            _ => serve(request),
+        };
+        if let Some(trace) = policy.trace.filter(|trace| trace.operations.contains(procedure)) {
+            self.record(trace, describe(call, request, &response));
+        }
+        response
+    }
+
+    fn draw_fault(&self, errors: &ErrorPolicy, procedure: Fop) -> Option<Fault> {
+        if !errors.operations.contains(procedure)
+            || errors.fault == Fault::ShortWrite && procedure != Fop::Write
+        {
+            return None;
+        }
+        let mut state = self.state();
+        if state.next_failure <= state.eligible {
+            state.next_failure = state.eligible + u64::from(fastrand::u32(FAILURE_DISTANCE));
+        }
+        state.eligible += 1;
+        let is_faulted: bool = errors.percent.map_or(state.eligible == state.next_failure, is_drawn);
+        state.faulted += u64::from(is_faulted);
+        is_faulted.then_some(errors.fault)
+    }
+
+    fn record(&self, trace: TracePolicy, line: String) {
+        if trace.is_logged {
+            tracing::info!("{line}");
+        }
+        if trace.keeps_history {
+            let mut state = self.state();
+            if state.history.len() == HISTORY_MAX {
+                state.history.pop_front();
+            }
+            state.history.push_back((Timestamp::now(), line));
+        }
+    }
+
+    /// Formats the sections of a statedump.
+    pub fn dump(&self, policy: &DebugPolicy, volume: &str) -> String {
+        let (state, mut text) = (self.state(), String::new());
+        if policy.errors.is_some() {
+            let State { eligible, faulted, .. } = *state;
+            text += &format!(
+                "[xlator.debug.error-gen.{volume}-error-gen.priv]\nop_count={eligible}\nfault_count={faulted}\n\n"
+            );
+        }
+        if policy.trace.is_some_and(|trace| trace.keeps_history) {
+            text += "[xlator.debug.trace.history]\n";
+            for (time, line) in &state.history {
+                let _ = write!(text, "TIME={}\nFOP={line}\n\n", time.strftime("%F %T.%6f +0000"));
+            }
+        }
+        text
+    }
+}
+
+/// One line with a call's origin, subject and result. It never has file data or xattr values.
+fn describe(call: &Call<'_>, request: &Request<'_>, response: &Response) -> String {
+    let (operation, caller) = (OPERATIONS[request.procedure().operation()], call.caller);
+    let mut line: String =
+        format!("{operation} client={} pid={} uid={}", call.client.id.0, caller.pid, caller.uid);
+    let mut names = request.footprint().into_iter().flat_map(|reach| reach.names()).peekable();
+    if names.peek().is_none()
+        && let Some(gfid) = subject(request)
+    {
+        let _ = write!(line, " gfid={}", Uuid::from_bytes(gfid));
+    }
+    for (parent, name) in names {
+        let name: &[u8] = &name[..name.len().min(NAME_BYTES_MAX)];
+        let _ = write!(line, " entry={}/{}", Uuid::from_bytes(parent), name.escape_ascii());
+    }
+    let status = |reply: &[u8]| {
+        let mut from = Reader::new(reply);
+        Some((i32::read(&mut from).ok()?, i32::read(&mut from).ok()?))
+    };
+    match response.reply.as_deref().and_then(status) {
+        Some((result, errno)) => format!("{line} op_ret={result} op_errno={errno}"),
+        None => format!("{line} blocked"),
+    }
+}
+
+/// The inode of a request that names no directory entry. The encoding of each starts with the gfid.
+fn subject(request: &Request<'_>) -> Option<Gfid> {
+    let mut bytes: Vec<u8> = Vec::new();
+    request.write(&mut bytes);
+    bytes.first_chunk().copied().filter(|_| !matches!(request, Request::Ipc(_)))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Instant;
+
+    use super::*;
+    use crate::Policy;
+    use crate::test_brick::TestBrick;
+
+    fn only(list: &str) -> Operations {
+        Operations::parse(list).0
+    }
+
+    fn with(test: &str, debugging: DebugPolicy) -> Option<TestBrick> {
+        TestBrick::new(test, Policy { debugging, ..Policy::default() })
+    }
+
+    fn failing(list: &str, percent: Option<f64>, fault: Fault) -> DebugPolicy {
+        let errors = Some(ErrorPolicy { operations: only(list), percent, fault });
+        DebugPolicy { errors, ..DebugPolicy::default() }
+    }
+
+    #[test]
+    fn unknown_operations_are_reported() {
+        let (operations, unknown) = Operations::parse("READ,reed,,finodelk");
+        assert_eq!(unknown, ["reed"]);
+        let chosen = [Fop::Read, Fop::FInodeLk, Fop::InodeLk].map(|fop| operations.contains(fop));
+        assert_eq!(chosen, [true, true, false]);
+    }
+
+    #[test]
+    fn only_the_chosen_calls_fail() {
+        let policy = failing("write,release", Some(100.0), Fault::Error(Errno::BADF));
+        let Some(brick) = with("only_the_chosen_calls_fail", policy) else { return };
+        let file = brick.create("file");
+        assert_eq!((brick.write(file, b"data"), brick.content("file")), (Err(Errno::BADF), Vec::new()));
+        assert_eq!((brick.truncate(file), brick.release(file)), (Ok(0), Ok(0)));
+        assert!(
+            brick
+                .statedump()
+                .contains("[xlator.debug.error-gen.v-error-gen.priv]\nop_count=1\nfault_count=1")
+        );
+    }
+
+    #[test]
+    fn random_failures_keep_their_distance() {
+        let policy = failing("write", None, Fault::ShortWrite);
+        let Some(brick) = with("random_failures_keep_their_distance", policy) else { return };
+        let file = brick.create("file");
+        let short: Vec<u32> = (1..=300).filter(|_| brick.write(file, b"data") == Ok(2)).collect();
+        assert!(short.len() >= 6, "{short:?}");
+        assert!(short.windows(2).all(|pair| FAILURE_DISTANCE.contains(&(pair[1] - pair[0]))), "{short:?}");
+    }
+
+    #[test]
+    fn a_delayed_call_succeeds_late() {
+        let duration = Duration::from_millis(50);
+        let delays = Some(DelayPolicy { operations: only("write"), percent: 100.0, duration });
+        let policy = DebugPolicy { delays, ..DebugPolicy::default() };
+        let Some(brick) = with("a_delayed_call_succeeds_late", policy) else { return };
+        let (file, started) = (brick.create("file"), Instant::now());
+        assert_eq!(brick.write(file, b"data"), Ok(4));
+        assert!(started.elapsed() >= duration);
+    }
+
+    #[test]
+    fn the_history_has_the_latest_calls_without_their_data() {
+        let operations: Operations = only("ftruncate").complement();
+        let trace = Some(TracePolicy { operations, is_logged: false, keeps_history: true });
+        let policy = DebugPolicy { trace, ..DebugPolicy::default() };
+        let Some(brick) = with("the_history_has_the_latest_calls_without_their_data", policy) else { return };
+        let file = brick.create("a\nb");
+        assert_eq!((brick.write(file, b"secret"), brick.truncate(file)), (Ok(6), Ok(0)));
+        let dump: String = brick.statedump();
+        let calls: Vec<&str> = dump.lines().filter_map(|line| line.strip_prefix("FOP=")).collect();
+        let (root, gfid) = (Uuid::from_u128(1), Uuid::from_bytes(file.gfid));
+        assert_eq!(
+            calls,
+            [
+                format!("CREATE client=1 pid=7 uid=0 entry={root}/a\\nb op_ret=0 op_errno=0"),
+                format!("WRITE client=1 pid=7 uid=0 gfid={gfid} op_ret=6 op_errno=0"),
+            ]
+        );
+        (0..HISTORY_MAX).for_each(|_| assert_eq!(brick.write(file, b"x"), Ok(1)));
+        assert_eq!(brick.statedump().matches("FOP=").count(), HISTORY_MAX);
+        assert!(!brick.statedump().contains("CREATE"));
+    }
+}

@@ -1,0 +1,92 @@
+use gluster_format::ROOT;
+
+use super::*;
+
+const PAUSE: Duration = Duration::from_secs(3600);
+
+pub(super) fn claim(client: u64) -> LockRequest<'static> {
+    let client = ClientId(client);
+    let owner = Owner { client, name: b"owner--A".to_vec() };
+    let pending_reply = PendingReply { client, xid: 1, reply: Vec::new() };
+    LockRequest {
+        gfid: ROOT,
+        domain: b"dom",
+        owner,
+        pid: 101,
+        pending_reply,
+        contention_interval: Some(PAUSE),
+    }
+}
+
+/// A lock's holder must get only one contention upcall per interval. The expected bytes were captured
+/// from GlusterFS 10.3 for the same requests.
+#[test]
+fn a_holder_gets_one_contention_upcall_per_interval() {
+    let (locks, kind) = (Locks::default(), LockKind::Write as u32);
+    let whole = LockRange { kind, pid: 77, ..LockRange::default() };
+    let part = LockRange { start: 5, length: 10, ..whole.clone() };
+    let (now, waits) = (LockCommand::Set as u32, LockCommand::SetWait as u32);
+    assert_eq!(locks.inodelk(claim(1), &whole, now), Ok(LockResult::Done(Vec::new())));
+    let Ok(LockResult::Blocked(notices)) = locks.inodelk(claim(2), &part, waits) else {
+        panic!("the request should block")
+    };
+    let [Upcall { client: ClientId(1), arguments, .. }] = &notices[..] else { panic!("{notices:?}") };
+    let hex: String = arguments.iter().map(|byte| format!("{byte:02x}")).collect();
+    assert_eq!(
+        hex,
+        "00000000000000000000000000000001\
+         0000000100000000000000000000000000000000000000000000004d000000086f776e65722d2d41\
+         0000006500000003646f6d0000000000"
+    );
+    assert_eq!(locks.inodelk(claim(3), &part, now), Ok(LockResult::Busy(Vec::new())));
+}
+
+#[test]
+fn metadata_locks_do_not_conflict_with_data_locks() {
+    let (locks, now) = (Locks::default(), LockCommand::Set as u32);
+    let whole = LockRange { kind: LockKind::Write as u32, ..LockRange::default() };
+    let attributes = LockRange { start: METADATA_START, ..whole.clone() };
+    assert_eq!(locks.inodelk(claim(1), &whole, now), Ok(LockResult::Done(Vec::new())));
+    assert_eq!(locks.inodelk(claim(2), &attributes, now), Ok(LockResult::Done(Vec::new())));
+    assert!(matches!(locks.inodelk(claim(3), &attributes, now), Ok(LockResult::Busy(_))));
+    let unlock = LockRange { kind: LockKind::Unlock as u32, ..attributes.clone() };
+    assert_eq!(locks.inodelk(claim(2), &unlock, now), Ok(LockResult::Done(Vec::new())));
+    assert_eq!(locks.inodelk(claim(3), &attributes, now), Ok(LockResult::Done(Vec::new())));
+}
+
+#[test]
+fn an_interrupt_cancels_only_blocked_requests() {
+    let locks = Locks::default();
+    let range = LockRange { kind: LockKind::Write as u32, ..LockRange::default() };
+    let ask = |client| {
+        let LockRequest { gfid, owner, pending_reply, .. } = claim(client);
+        let command = LockCommand::SetWait as u32;
+        let request = Lk { gfid, fd: 3, command, range: range.clone(), ..Lk::default() };
+        locks.posix_lock(&request, owner, false, pending_reply)
+    };
+    assert_eq!(ask(1), Ok((LockResult::Done(Vec::new()), None)));
+    assert_eq!(ask(2), Ok((LockResult::Blocked(Vec::new()), None)));
+    assert_eq!(locks.interrupt(ROOT, &claim(1).owner, &range), [], "a granted lock cannot be interrupted");
+    assert_eq!(locks.interrupt(ROOT, &claim(2).owner, &range), [claim(2).pending_reply]);
+    assert_eq!(locks.remove_client(ClientId(1)), [], "no request is blocked");
+}
+
+#[test]
+fn the_lock_limit_applies_per_client() {
+    let (locks, now) = (Locks::default(), LockCommand::Set as u32);
+    let take = |client, number: u64| {
+        let requested =
+            LockRange { kind: LockKind::Write as u32, start: number, length: 1, ..LockRange::default() };
+        // One lock per inode. The inodes need not exist.
+        let gfid = u128::from(number).to_be_bytes();
+        locks.inodelk(LockRequest { gfid, ..claim(client) }, &requested, now)
+    };
+    for number in 0..LOCKS_MAX as u64 {
+        assert_eq!(take(1, number), Ok(LockResult::Done(Vec::new())));
+    }
+    assert_eq!(take(1, u64::MAX - 1), Err(Errno::NOLCK));
+    assert_eq!(take(2, u64::MAX - 1), Ok(LockResult::Done(Vec::new())));
+    locks.remove_client(ClientId(1));
+    assert_eq!(take(1, 7), Ok(LockResult::Done(Vec::new())));
+    assert_eq!(locks.table().inodes.len(), 2);
+}

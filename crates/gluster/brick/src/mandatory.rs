@@ -1,0 +1,156 @@
+//! Mandatory locking (`locks.mandatory-locking`) and fencing (`features.enforce-mandatory-lock`): applications'
+//! POSIX locks govern reads and writes.
+
+#[cfg(test)]
+mod tests;
+
+use std::sync::{Mutex, MutexGuard, PoisonError, RwLock};
+
+use gluster_format::fop::{ANONYMOUS_FD, Lk, LockKind, Request};
+use gluster_format::{Gfid, brick};
+use rustix::fs::OFlags;
+use rustix::io::{Errno, Result};
+
+use crate::admission::{error_response, has_open_flags};
+use crate::leases::{Incoming, ParkedCall};
+use crate::locks::FileAccess;
+use crate::quota::VolumeUsage;
+use crate::{Brick, Call, PendingReply, Response};
+
+/// The maximum total size, including payloads, of the requests that wait for a lock to go.
+const WAITING_BYTES_MAX: usize = 64 << 20;
+
+/// The options of mandatory locking.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct MandatoryPolicy {
+    /// Every lock is mandatory (`forced`), and not only those that ask for it (`optimal`).
+    pub is_forced: bool,
+    /// `enforce-mandatory-lock`: clients may switch the fencing of a file.
+    pub allows_fencing: bool,
+}
+
+#[derive(Debug, Default)]
+struct Waiting {
+    calls: Vec<ParkedCall>,
+    bytes: usize,
+}
+
+/// The I/O that mandatory locks hold back.
+#[derive(Debug, Default)]
+pub struct MandatoryLocking {
+    /// Shared from the check of a read or write to its end, and exclusive for LK. So once a lock is granted, no
+    /// I/O that it forbids is still running.
+    io: RwLock<()>,
+    waiting: Mutex<Waiting>,
+}
+
+impl MandatoryLocking {
+    fn waiting(&self) -> MutexGuard<'_, Waiting> {
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn park(&self, incoming: &Incoming<'_>) -> Response {
+        let (parked, mut waiting) = (incoming.parked(), self.waiting());
+        if waiting.bytes > WAITING_BYTES_MAX {
+            return error_response(incoming.request, Errno::AGAIN);
+        }
+        waiting.bytes += size_of::<ParkedCall>() + parked.call.call.len();
+        waiting.calls.push(parked);
+        Response::default()
+    }
+}
+
+impl Brick {
+    /// The parts of files that a request reads or changes.
+    fn accesses(&self, request: &Request<'_>) -> Vec<FileAccess> {
+        let read = |gfid, fd, offset, size| FileAccess { gfid, fd, offset, size, is_write: false };
+        let write = |gfid, fd, offset, size| FileAccess { gfid, fd, offset, size, is_write: true };
+        let truncation = |gfid, offset| write(gfid, ANONYMOUS_FD, offset, u64::MAX);
+        match request {
+            Request::Read(r) => vec![read(r.gfid, r.fd, r.offset, r.size.into())],
+            Request::Write(r) => vec![write(r.gfid, r.fd, r.offset, r.size.into())],
+            Request::Discard(r) => vec![write(r.gfid, r.fd, r.offset, r.size)],
+            Request::ZeroFill(r) => vec![write(r.gfid, r.fd, r.offset, r.size)],
+            Request::Fallocate(r) => vec![write(r.gfid, r.fd, r.offset, r.size)],
+            Request::FTruncate(r) => vec![write(r.gfid, r.fd, r.offset, u64::MAX)],
+            Request::Truncate(r) => vec![truncation(r.gfid, r.offset)],
+            Request::Open(r) if has_open_flags(r.flags, OFlags::TRUNC) => vec![truncation(r.gfid, 0)],
+            Request::Create(r) if has_open_flags(r.flags, OFlags::TRUNC) => self
+                .resolve(&r.parent, &r.name)
+                .into_iter()
+                .flatten()
+                .map(|gfid| truncation(gfid, 0))
+                .collect(),
+            Request::CopyFileRange(r) => vec![
+                read(r.gfid, r.fd, r.offset, r.size.into()),
+                write(r.to_gfid, r.to_fd, r.to_offset, r.size.into()),
+            ],
+            _ => Vec::new(),
+        }
+    }
+
+    /// Executes a request unless a lock forbids it. Self-heal and rebalance are exempt.
+    pub(crate) fn execute_under_locks(&self, policy: MandatoryPolicy, incoming: &Incoming<'_>) -> Response {
+        let &Incoming { call, xid, request, payload, .. } = incoming;
+        let execute = || self.execute(call, xid, request, payload);
+        if matches!(request, Request::Lk(_)) {
+            let _exclusive = self.mandatory.io.write().unwrap_or_else(PoisonError::into_inner);
+            return execute();
+        }
+        let accesses: Vec<FileAccess> = self.accesses(request);
+        if accesses.is_empty() || call.caller.pid < 0 {
+            return execute();
+        }
+        let _shared = self.mandatory.io.read().unwrap_or_else(PoisonError::into_inner);
+        for access in accesses.iter().filter(|access| access.size != 0) {
+            match self.is_fenced(call, access.fd, &access.gfid) {
+                Err(errno) => return error_response(request, errno),
+                Ok(true) if self.locks.covers(call, access) => {}
+                Ok(true) => return error_response(request, Errno::BUSY),
+                Ok(false) if !self.locks.forbids(call, access, policy.is_forced) => {}
+                Ok(false) if self.may_wait(incoming, access) => return self.mandatory.park(incoming),
+                Ok(false) => return error_response(request, Errno::AGAIN),
+            }
+        }
+        execute()
+    }
+
+    /// A client that waited with an INODELK would keep the lock's holder from writing, and so from unlocking.
+    fn may_wait(&self, incoming: &Incoming<'_>, access: &FileAccess) -> bool {
+        let client = incoming.call.client;
+        let file = client.fd_table.get(access.fd);
+        file.is_ok_and(|file| !has_open_flags(file.opener().flags, OFlags::NONBLOCK))
+            && !incoming.is_compound
+            && !self.locks.has_inodelk(&access.gfid, client.id)
+    }
+
+    fn is_fenced(&self, call: &Call<'_>, fd: i64, gfid: &Gfid) -> Result<bool> {
+        Ok(self.inode_of_fd(call, fd, gfid)?.xattr(brick::FENCED)?.is_some())
+    }
+
+    /// Whether an LK takes its range from the current holders. A client that restores its locks after a disconnect
+    /// sends pid 0, and must not take back what it has lost.
+    pub(crate) fn preempts(&self, call: &Call<'_>, request: &Lk<'_>) -> bool {
+        self.policy().mandatory_locking.is_some()
+            && call.caller.pid > 0
+            && request.range.kind != LockKind::Unlock as u32
+            && self.is_fenced(call, request.fd, &request.gfid) == Ok(true)
+    }
+
+    /// Fails with EINVAL if an application would switch the fencing of a file although the options forbid it.
+    pub(crate) fn protect_fencing_xattr(&self, call: &Call<'_>, name: &[u8]) -> Result<()> {
+        let is_allowed = || self.policy().mandatory_locking.is_some_and(|policy| policy.allows_fencing);
+        if name == brick::FENCED.as_bytes() && call.caller.pid >= 0 && !is_allowed() {
+            return Err(Errno::INVAL);
+        }
+        Ok(())
+    }
+
+    /// Retries the I/O that waits for mandatory locks, and returns the replies. The server must call this
+    /// periodically.
+    pub fn retry_locked_io(&self) -> Vec<PendingReply> {
+        let Waiting { mut calls, .. } = std::mem::take(&mut *self.mandatory.waiting());
+        calls.retain(|call| !call.client.is_disconnected());
+        self.resume_with(calls, |incoming| self.serve_within_limits(incoming, &VolumeUsage::new()))
+    }
+}
