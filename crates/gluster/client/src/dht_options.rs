@@ -46,6 +46,35 @@ pub(crate) fn parse_size(text: &str) -> Option<u64> {
     Some((number * 1024_f64.powi(power as i32)) as u64)
 }
 
+/// The subvolume that gets new files in place of their hashed one (`cluster/nufa`).
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Preference {
+    None,
+    /// The first subvolume with a brick on this machine.
+    Local,
+    /// The subvolume that `local-volume-name` names, or that has the brick of that name.
+    Subvolume(usize),
+}
+
+impl Preference {
+    fn of(graph: &Graph) -> Self {
+        if graph.distribute.kind != "cluster/nufa" {
+            return Self::None;
+        }
+        let Some(name) = graph.distribute.get("local-volume-name") else { return Self::Local };
+        let is_named = |it: &Subvolume| {
+            it.name == name
+                || it.alias == name
+                || it.bricks.iter().any(|brick| graph.bricks[*brick].name == name)
+        };
+        let found: Option<usize> = graph.subvolumes.iter().position(is_named);
+        if found.is_none() {
+            tracing::warn!("local-volume-name: the volume has no subvolume {name}; files are placed by hash");
+        }
+        found.map_or(Self::None, Self::Subvolume)
+    }
+}
+
 /// The DHT options that control how names are spread over subvolumes.
 #[derive(Debug)]
 pub(crate) struct DhtOptions {
@@ -63,6 +92,9 @@ pub(crate) struct DhtOptions {
     pub optimizes_lookups: bool,
     /// `directory-layout-spread`: the maximum number of subvolumes that get a hash range in one directory.
     pub spread: usize,
+    /// `ensure-durability`: a rebalance flushes a copy before it removes the source.
+    pub flushes_copies: bool,
+    pub preference: Preference,
     pub min_free_disk: Reserve,
     pub min_free_inodes: Reserve,
 }
@@ -87,6 +119,8 @@ impl DhtOptions {
             rotates_by_gfid: is_on("randomize-hash-range-by-gfid", false),
             optimizes_lookups: is_on("lookup-optimize", true),
             spread: spread.filter(|count| *count > 0).unwrap_or(usize::MAX),
+            flushes_copies: is_on("ensure-durability", true),
+            preference: Preference::of(graph),
             min_free_disk: reserve("min-free-disk", 10.0),
             min_free_inodes: reserve("min-free-inodes", 5.0),
         }
@@ -95,7 +129,26 @@ impl DhtOptions {
 
 #[cfg(test)]
 mod tests {
-    use super::Reserve;
+    use super::*;
+
+    #[test]
+    fn nufa_prefers_the_named_subvolume() {
+        let preference = |top: &str| {
+            let text = format!(
+                "volume a type protocol/client end-volume volume b type protocol/client end-volume
+                 volume r type cluster/replicate subvolumes b end-volume volume d type {top} subvolumes a r end-volume"
+            );
+            Preference::of(&Graph::read(&text).unwrap())
+        };
+        assert_eq!(preference("cluster/distribute option local-volume-name a"), Preference::None);
+        assert_eq!(preference("cluster/nufa"), Preference::Local);
+        let named = ["a", "b", "r", "x"]
+            .map(|name| preference(&format!("cluster/nufa option local-volume-name {name}")));
+        assert_eq!(
+            named,
+            [Preference::Subvolume(0), Preference::Subvolume(1), Preference::Subvolume(1), Preference::None]
+        );
+    }
 
     #[test]
     fn a_reserve_is_a_percentage_or_a_size() {

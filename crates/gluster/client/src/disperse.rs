@@ -83,6 +83,7 @@ pub(crate) struct DisperseSet {
     directories: listing::OpenDirectories,
     session: session::Session,
     progress: heal::Progress,
+    background: heal::BackgroundHeals,
 }
 
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -101,6 +102,7 @@ impl DisperseSet {
             directories: listing::OpenDirectories::default(),
             session: session::Session::default(),
             progress: heal::Progress::default(),
+            background: heal::BackgroundHeals::default(),
         }
     }
 
@@ -234,11 +236,14 @@ impl DisperseSet {
         self.numbers.iter().filter(|number| is_usable(**number)).count() >= self.data_bricks()
     }
 
+    /// One digit for each brick, with the first brick last.
+    fn mask(&self, set: BrickSet) -> String {
+        (0..self.numbers.len()).rev().map(|brick| if set.contains(brick) { '1' } else { '0' }).collect()
+    }
+
     /// The set's section of a statedump, in the format of `ec_dump_private`.
     pub fn state(&self) -> TranslatorState {
         let (bricks, up): (usize, BrickSet) = (self.numbers.len(), self.snapshot().still_connected());
-        let mask: String =
-            (0..bricks).rev().map(|brick| if up.contains(brick) { '1' } else { '0' }).collect();
         let mut state: TranslatorState = TranslatorState::new("cluster/disperse", &self.name);
         state.add("up", u8::from(up.len() >= self.data_bricks()));
         state.add("nodes", bricks);
@@ -246,7 +251,13 @@ impl DisperseSet {
         state.add("fragment_size", CHUNK_BYTES);
         state.add("stripe_size", self.stripe_bytes());
         state.add("childs_up", up.len());
-        state.add("childs_up_mask", mask);
+        state.add("childs_up_mask", self.mask(up));
+        if let Some(allowed) = self.options.read_mask() {
+            state.add("read-mask", self.mask(allowed));
+        }
+        self.add_background_state(&mut state);
+        state.add("read-policy", if self.options.reads_round_robin() { "round-robin" } else { "gfid-hash" });
+        state.add("quorum-count", self.options.quorum_count());
         state
     }
 }

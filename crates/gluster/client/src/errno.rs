@@ -26,7 +26,7 @@ macro_rules! errors {
 errors! {
     PERM = 1, NOENT = 2, IO = 5, BADF = 9, AGAIN = 11, EXIST = 17, NOTDIR = 20, ISDIR = 21, INVAL = 22, NOSPC = 28, NOTEMPTY = 39,
     NODATA = 61, BADFD = 77, NOTCONN = 107, STALE = 116,
-    INTR = 4, NXIO = 6, BUSY = 16, FBIG = 27, OPNOTSUPP = 95, ACCES = 13, DQUOT = 122,
+    INTR = 4, NXIO = 6, BUSY = 16, FBIG = 27, OPNOTSUPP = 95, ACCES = 13, DQUOT = 122, MLINK = 31,
 }
 
 impl Errno {

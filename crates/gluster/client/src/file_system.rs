@@ -12,7 +12,8 @@ use gluster_format::rpc::Caller;
 use crate::shard::{SHARD_DIRECTORY, ShardedFile, Sharding};
 use crate::volume::DataTarget;
 use crate::{
-    Allocation, DirEntry, DirStream, Errno, Graph, Handle, Inode, ReadBytes, SetAttributes, Spawner, Volume,
+    Allocation, DirEntry, DirStream, Errno, Graph, Handle, Inode, ReadBytes, SetAttributes, Spawner,
+    TranslatorState, Volume,
 };
 
 /// A volume as applications see it, whether or not it is sharded.
@@ -40,7 +41,18 @@ impl FileSystem {
             .shard
             .clone()
             .map(|options| Arc::new(Sharding::new(Arc::clone(&volume), options, spawner.clone())));
+        volume.enable_background_heals();
         Self { volume, sharding }
+    }
+
+    /// The sharding layer's section of a statedump.
+    pub fn sharding_state(&self) -> Option<TranslatorState> {
+        self.sharding.as_deref().map(Sharding::state)
+    }
+
+    /// The number of cached inodes that applications never see: shards and their directories.
+    pub fn internal_inodes(&self) -> usize {
+        self.sharding.as_deref().map_or(0, Sharding::cached_inodes)
     }
 
     async fn file<'a>(&'a self, target: DataTarget<'a>) -> Result<Option<ShardedFile<'a>>, Errno> {

@@ -14,7 +14,7 @@ const PASS_THROUGH: [&str; 6] =
     ["performance/", "debug/", "features/utime", "meta", "features/read-only", "features/snapview-client"];
 
 /// Translator types that are treated as DHT. `nufa` and `switch` only place new files differently, and leave
-/// a link file on the hashed subvolume.
+/// a link file on the hashed subvolume. The patterns of `switch` are not applied.
 const DISTRIBUTING: [&str; 3] = ["cluster/distribute", "cluster/nufa", "cluster/switch"];
 
 /// The largest replica count: the number of bits in a `BrickSet`.

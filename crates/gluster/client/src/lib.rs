@@ -22,6 +22,7 @@ mod file_system;
 mod graph;
 mod handle;
 mod hash;
+mod heal_queue;
 mod healer_client;
 mod inode;
 mod layout;

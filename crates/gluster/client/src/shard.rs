@@ -29,7 +29,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use gluster_format::volfile;
 
 use crate::dht_options::parse_size;
-use crate::{Spawner, Volume};
+use crate::{Spawner, TranslatorState, Volume};
 
 pub(crate) use file::ShardedFile;
 pub(crate) use format::{SHARD_DIRECTORY, XATTRS, reserved_gfid};
@@ -79,6 +79,20 @@ impl Sharding {
     pub fn new(volume: Arc<Volume>, options: ShardOptions, spawner: Spawner) -> Self {
         let cache: shards::ShardCache = shards::ShardCache::new(options.cached_max);
         Self { volume, options, spawner, cache: cache.into(), deleter: Mutex::default() }
+    }
+
+    pub fn state(&self) -> TranslatorState {
+        let mut state: TranslatorState = TranslatorState::new("features/shard", &self.options.domain);
+        state.add("shard-block-size", self.options.block_size);
+        state.add("inode-count", locked(&self.cache).shard_count());
+        state.add("lru-max-limit", self.options.cached_max);
+        state
+    }
+
+    /// The number of cached shards and internal directories.
+    pub fn cached_inodes(&self) -> usize {
+        let cache: MutexGuard<'_, shards::ShardCache> = locked(&self.cache);
+        cache.shard_count() + cache.internal_directory_count()
     }
 }
 

@@ -1,6 +1,6 @@
-//! The state of a subvolume, under the names that upstream's statedumps use.
+//! The state of a translator, under the names that upstream's statedumps use.
 
-/// The state of one replica set or disperse set.
+/// The state of one translator.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct TranslatorState {
     /// The title of the statedump's section, such as `cluster/replicate.v-replicate-0`.
@@ -12,11 +12,13 @@ pub struct TranslatorState {
 }
 
 impl TranslatorState {
-    pub(crate) fn new(kind: &str, name: &str) -> Self {
+    /// An empty section for the translator `name` of type `kind`.
+    pub fn new(kind: &str, name: &str) -> Self {
         Self { section: format!("{kind}.{name}"), name: name.to_owned(), fields: Vec::new() }
     }
 
-    pub(crate) fn add(&mut self, key: impl Into<String>, value: impl ToString) {
+    /// Appends a key and its value.
+    pub fn add(&mut self, key: impl Into<String>, value: impl ToString) {
         self.fields.push((key.into(), value.to_string()));
     }
 }

@@ -22,12 +22,14 @@ mod lookup;
 mod migration;
 mod mkdir;
 mod namespace_locks;
+mod orphans;
 mod posix_locks;
 mod quota;
 mod quota_crawl;
 pub(crate) mod rebalance;
 mod rename;
 mod reopen;
+mod retries;
 mod rmdir;
 mod split_brain;
 mod statfs;
@@ -64,6 +66,7 @@ pub use listing::{DirEntry, DirStream};
 pub use quota::DirectoryQuota;
 pub use quota_crawl::QuotaCrawl;
 pub(crate) use reopen::CREATION_FLAGS;
+pub(crate) use retries::Retries;
 pub use split_brain::FileName;
 pub(crate) use subvolume_inode::{internal_xdata, optional};
 
@@ -131,6 +134,24 @@ impl Volume {
 
     fn disperse_sets(&self) -> &[Arc<DisperseSet>] {
         self.dispersal.as_ref().map_or(&[], |dispersal| dispersal.sets())
+    }
+
+    /// Lets lookups start heals of dispersed inodes. Replica sets follow their options alone.
+    pub(crate) fn enable_background_heals(&self) {
+        self.disperse_sets().iter().for_each(|set| set.enable_background_heals());
+    }
+
+    /// Heals an inode's fragments now, and says which bricks are good. A directory gets a line for each set.
+    ///
+    /// # Errors
+    /// ENODATA unless the volume is dispersed, or the heal's error.
+    pub async fn heal_fragments(&self, inode: &Inode) -> Result<String, Errno> {
+        let all: &[Arc<DisperseSet>] = self.dispersal.as_ref().ok_or(Errno::NODATA)?.sets();
+        let mut lines: Vec<String> = Vec::new();
+        for set in if inode.is_directory() { all } else { &all[inode.subvolume()..][..1] } {
+            lines.push(set.heal_on_request(inode.gfid).await?);
+        }
+        Ok(lines.join("\n"))
     }
 
     /// The transport numbers of the bricks of subvolume `at`.

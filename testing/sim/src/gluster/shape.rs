@@ -51,7 +51,8 @@ pub struct Shape {
     pub rebalance: Option<Rebalance>,
     /// A bit mask of the simulated bricks that offer leases and compound calls.
     pub leasing: u64,
-    /// Mounts heal too: `data-self-heal`, `metadata-self-heal` and `entry-self-heal` are on.
+    /// Mounts heal too: `data-self-heal`, `metadata-self-heal` and `entry-self-heal` are on, or
+    /// `background-heals` is not 0.
     pub mounts_heal: bool,
     /// `granular-entry-heal` is on.
     pub is_granular: bool,
@@ -139,6 +140,7 @@ impl Shape {
             heals_early: rng.chance(50),
             block_bytes: if self.shard_bytes.is_some() { NUMBER_BYTES } else { block_bytes },
             locks_eagerly: rng.chance(80),
+            mounts_heal: rng.chance(60),
             ..self
         }
     }
@@ -221,9 +223,11 @@ impl Shape {
                 Replication::Dispersed(_, redundancy) => {
                     text += &format!(
                         "volume v-disperse-{subvolume}\n type cluster/disperse\n option redundancy {redundancy}\n \
-                         option eager-lock {0}\n option other-eager-lock {0}\n subvolumes {1}\nend-volume\n",
+                         option eager-lock {0}\n option other-eager-lock {0}\n option background-heals {2}\n \
+                         subvolumes {1}\nend-volume\n",
                         self.locks_eagerly,
-                        bricks.join(" ")
+                        bricks.join(" "),
+                        if heals { 2 } else { 0 }
                     );
                     subvolumes.push(format!("v-disperse-{subvolume}"));
                     continue;

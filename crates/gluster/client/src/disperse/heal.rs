@@ -3,6 +3,7 @@
 //! A healer excludes other healers, but takes the inode's lock for one step at a time. It subtracts only the dirty
 //! counts that it read at the start, so a transaction that is interrupted meanwhile stays recorded.
 
+mod background;
 mod crawl;
 mod data;
 mod entries;
@@ -14,6 +15,7 @@ use gluster_format::dict::Dict;
 use gluster_format::fop::LockKind;
 use gluster_format::rpc::Caller;
 
+pub use background::BackgroundHeals;
 pub use crawl::Progress;
 
 use super::answers::Answers;

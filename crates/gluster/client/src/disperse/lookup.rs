@@ -122,6 +122,7 @@ impl DisperseSet {
                 // If that fails, the next lookup finds the same.
                 let _ = self.request_heal(gfid, inode.good(), matches!(inode.kind(), FILE | DIRECTORY)).await;
             }
+            self.heal_if_stale(gfid, &inode);
             return self.present(&answers.take(BrickSet::one(brick))?, size);
         }
         let (reply, size): (RawReply, Option<u64>) =

@@ -6,15 +6,28 @@ use gluster_erasure::{Code, Instructions};
 use gluster_format::volfile;
 
 use crate::Unsupported;
+use crate::brick_set::BrickSet;
+
+const READ_MASK: &str = "ec-read-mask";
+
+/// Parses brick numbers that are separated by colons. They must be enough to decode.
+fn read_mask(text: &str, bricks: usize, code: &Code) -> Result<BrickSet, Unsupported> {
+    let brick = |word: &str| word.parse().ok().filter(|brick: &usize| *brick < bricks);
+    let mask: Option<BrickSet> = text.split(':').map(brick).collect();
+    mask.filter(|mask| mask.len() >= code.data_bricks()).ok_or(Unsupported::Option(READ_MASK))
+}
 
 /// The geometry and settings of one disperse set.
 #[derive(Clone, Debug)]
 pub struct DisperseOptions {
     code: Code,
-    quorum: usize,
+    quorum_count: usize,
     file_lock_timeout: Duration,
     other_lock_timeout: Duration,
     reads_round_robin: bool,
+    read_mask: Option<BrickSet>,
+    background_heals: usize,
+    queued_heals: usize,
     heal_window: u64,
     concurrent_heals: usize,
     heal_timeout: Duration,
@@ -42,7 +55,10 @@ impl DisperseOptions {
         let code: Code = Code::new(bricks, number("redundancy", 0, 1, 15)? as usize, instructions)
             .ok_or(Unsupported::Option("redundancy"))?;
         Ok(Self {
-            quorum: code.data_bricks().max(number("quorum-count", 0, 0, bricks as u64)? as usize),
+            quorum_count: number("quorum-count", 0, 0, bricks as u64)? as usize,
+            read_mask: translator.get(READ_MASK).map(|text| read_mask(text, bricks, &code)).transpose()?,
+            background_heals: number("background-heals", 8, 0, 256)? as usize,
+            queued_heals: number("heal-wait-qlength", 128, 0, 65_536)? as usize,
             code,
             file_lock_timeout: lock_timeout("eager-lock", "eager-lock-timeout")?,
             other_lock_timeout: lock_timeout("other-eager-lock", "other-eager-lock-timeout")?,
@@ -59,8 +75,22 @@ impl DisperseOptions {
     }
 
     /// The number of good bricks without which nothing is changed.
-    pub(super) const fn quorum(&self) -> usize {
-        self.quorum
+    pub(super) fn quorum(&self) -> usize {
+        self.quorum_count.max(self.code.data_bricks())
+    }
+
+    pub(super) const fn quorum_count(&self) -> usize {
+        self.quorum_count
+    }
+
+    /// The only bricks from which file contents are read, if `ec-read-mask` is set.
+    pub(super) const fn read_mask(&self) -> Option<BrickSet> {
+        self.read_mask
+    }
+
+    /// How many heals a mount runs at once, and how many more it queues.
+    pub(super) const fn background_heals(&self) -> (usize, usize) {
+        (self.background_heals, if self.background_heals == 0 { 0 } else { self.queued_heals })
     }
 
     /// How long an idle inode stays locked. Zero without eager locking.
@@ -88,5 +118,19 @@ impl DisperseOptions {
 
     pub(super) const fn heal_timeout(&self) -> Duration {
         self.heal_timeout
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_read_mask_needs_enough_bricks_of_the_set() {
+        let code = Code::new(6, 2, Instructions::SCALAR).unwrap();
+        assert_eq!(read_mask("0:5:2:1", 6, &code), Ok([0, 1, 2, 5].into_iter().collect()));
+        for wrong in ["", "0:1:2", "0:1:2:2", "0:1:2:6", "0:-1:2:5", "0:1:2:5a"] {
+            assert_eq!(read_mask(wrong, 6, &code), Err(Unsupported::Option(READ_MASK)), "{wrong}");
+        }
     }
 }

@@ -88,8 +88,9 @@ impl DisperseSet {
         stripes: &Range<u64>,
         data: &mut Vec<u8>,
     ) -> Result<(Iatt, Findings), Errno> {
-        let good: BrickSet = transaction.require(self.data_bricks())?;
-        if !transaction.contents().is_readable(stripes) {
+        let allowed: BrickSet = self.options.read_mask().unwrap_or_else(|| self.all());
+        let good: BrickSet = transaction.require(self.data_bricks())?.intersection(allowed);
+        if good.len() < self.data_bricks() || !transaction.contents().is_readable(stripes) {
             return Err(Errno::IO);
         }
         let order: Vec<usize> = self.read_order(&transaction.gfid(), good);

@@ -18,6 +18,7 @@ use uuid::Uuid;
 use super::file::SizeLock;
 use super::format::{
     BLOCK_SIZE_MIN, FILE_SIZE, FILE_SIZE_MAX, Geometry, MARKER_DIRECTORY, SHARD_DIRECTORY, marker_name,
+    shard_name,
 };
 use super::shards::Removed;
 use super::state::FileState;
@@ -197,6 +198,18 @@ impl Sharding {
         self.volume.with_entry_lock(&self.options.domain, (directory.gfid, name.as_bytes()), delete).await
     }
 
+    /// What the bricks have of a file, once the handles that interrupted unlinks have left are gone.
+    async fn presence_after_cleanup(&self, file: Gfid) -> Result<Presence, Errno> {
+        let presence: Presence = self.volume.presence(file).await?;
+        if presence == Presence::Lingering
+            && let Some(directory) = self.directory(SHARD_DIRECTORY, false).await?
+            && self.volume.remove_orphaned_handles(file, directory.gfid, shard_name(file, 0).as_bytes()).await
+        {
+            return self.volume.presence(file).await;
+        }
+        Ok(presence)
+    }
+
     /// Deletes the shards that `file` no longer has, and its marker in `directory` unless that is still needed.
     async fn delete(
         &self,
@@ -225,7 +238,7 @@ impl Sharding {
             presence == Presence::Absent || presence == Presence::Unseen && removal.is_some()
         };
         let epoch: u64 = self.volume.transport().epoch();
-        match self.volume.presence(file).await? {
+        match self.presence_after_cleanup(file).await? {
             Presence::Linked => match survivor {
                 None => return Ok(Outcome::NeedsSize),
                 Some(Survivor::Damaged) => {}

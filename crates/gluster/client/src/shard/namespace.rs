@@ -2,22 +2,22 @@
 
 use std::sync::Arc;
 
-use gluster_format::ROOT;
 use gluster_format::dict::Dict;
 use gluster_format::fop::LockRange;
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
+use gluster_format::{Gfid, ROOT};
 
 use super::Sharding;
 use super::file::{Base, SizeLock};
-use super::format::{Geometry, SHARD_DIRECTORY};
+use super::format::{FILE_SIZE_MAX, Geometry, MARKER_DIRECTORY, SHARD_DIRECTORY};
 use super::state::{FileState, Storage};
 use crate::handle::{Handle, O_APPEND, O_TRUNC};
 use crate::inode::{FILE, Inode};
-use crate::volume::{CREATION_FLAGS, Expected, create_or_open, optional};
+use crate::volume::{CREATION_FLAGS, Expected, Retries, create_or_open, optional};
 use crate::{DirEntry, Errno};
 
-/// How often an unlink or rename restarts because another client has changed its names.
+/// How often an unlink restarts because another client has changed its name.
 const ATTEMPTS_MAX: usize = 16;
 
 impl Sharding {
@@ -188,10 +188,12 @@ impl Sharding {
         old: (&Inode, &[u8]),
         new: (&Inode, &[u8]),
     ) -> Result<(), Errno> {
-        for _ in 0..ATTEMPTS_MAX {
+        let (mut retries, mut seen): (Retries, Option<Gfid>) = (Retries::default(), None);
+        while retries.allows_another(seen) {
             let target: Option<Arc<Inode>> =
                 optional(self.lookup(caller, new.0, new.1).await)?.map(|found| found.0);
-            let expected: Expected = Expected::Exactly(target.as_ref().map(|target| target.gfid));
+            seen = target.as_ref().map(|target| target.gfid);
+            let expected: Expected = Expected::Exactly(seen);
             let rename = Box::pin(self.volume.rename_expected(caller, old, new, expected));
             let done: Result<(), Errno> = match &target {
                 Some(target) => self.remove_name(target, new.0, rename).await,
@@ -218,11 +220,18 @@ impl Sharding {
         let locked: SizeLock<'_> = optional(file.lock().await)?.ok_or(Errno::AGAIN)?;
         let geometry: Geometry = locked.base.geometry;
         // The link count is not consulted, because a rename between subvolumes raises it for a moment.
-        let done: Result<(), Errno> = if geometry.shards().is_empty() {
+        let done: Result<(), Errno> = if geometry.shards().is_empty() && inode.handles().is_empty() {
+            // Like upstream, create the directory before a removal needs it, when the volume may be full.
+            let _ = Box::pin(self.directory(MARKER_DIRECTORY, true)).await;
             removal.await
         } else {
             Box::pin(self.remove_with_marker(inode, geometry, parent.gfid, removal)).await
         };
+        if self.volume.check_file_lock(&locked.lock).is_err() {
+            // Another client may have added any shard while it still saw the name.
+            let _ = Box::pin(self.mark(inode, Geometry::new(geometry.block_size, FILE_SIZE_MAX))).await;
+            self.wake_deleter();
+        }
         file.unlock(locked, done).await.map(drop)
     }
 }

@@ -64,6 +64,14 @@ impl ShardCache {
         }
     }
 
+    pub fn shard_count(&self) -> usize {
+        self.shards.len()
+    }
+
+    pub fn internal_directory_count(&self) -> usize {
+        self.directories.keys().filter(|gfid| **gfid != ROOT).count()
+    }
+
     pub fn peek(&self, file: Gfid, index: u64) -> Option<Arc<Inode>> {
         self.shards.peek(&(file, index)).map(|shard| Arc::clone(&shard.inode))
     }

@@ -242,6 +242,22 @@ impl ShardedFile<'_> {
         Ok(true)
     }
 
+    /// Allocates a range that goes beyond the end of the file, and keeps the size. Fails with EOPNOTSUPP if it also
+    /// goes beyond the last block, because nothing would lead to further shards.
+    async fn reserve(&self, caller: &Caller<'_>, range: Range<u64>, what: Allocation) -> Result<(), Errno> {
+        let locked: SizeLock<'_> = self.lock().await?;
+        let block_size: u64 = self.hint.block_size;
+        let done: Result<(), Errno> = if (range.end - 1) / block_size > locked.base.geometry.size / block_size
+        {
+            Err(Errno::OPNOTSUPP)
+        } else {
+            self.fill(caller, &range, |piece| BlockChange::creating(Contents::Space(what).of(piece)))
+                .await
+                .map(drop)
+        };
+        self.unlock(locked, done).await.map(drop)
+    }
+
     pub async fn allocate(
         &self,
         caller: &Caller<'_>,
@@ -251,8 +267,9 @@ impl ShardedFile<'_> {
         let (mut range, size): (Range<u64>, u64) =
             (range_at(offset, length)?, self.base().await?.geometry.size);
         match what {
-            // Nothing would lead to shards beyond the end of the file. Upstream refuses this mode altogether.
-            Allocation::Allocate { keeps_size: true } if range.end > size => return Err(Errno::OPNOTSUPP),
+            Allocation::Allocate { keeps_size: true } if range.end > size => {
+                return self.reserve(caller, range, what).await;
+            }
             Allocation::PunchHole | Allocation::ZeroRange { keeps_size: true } => {
                 range.end = range.end.min(size)
             }

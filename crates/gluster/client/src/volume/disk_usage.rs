@@ -11,6 +11,7 @@ use gluster_format::quota::IGNORE_DEEM_STATFS;
 use gluster_format::rpc::Caller;
 
 use super::Volume;
+use crate::dht_options::Preference;
 use crate::layout::Layout;
 
 /// The fastest rate at which a subvolume is assumed to fill up. A free-space measurement is cached until a
@@ -84,6 +85,26 @@ impl Volume {
             Some(Usage { total_bytes, free_bytes, spare_bytes, spare_inodes })
         });
         bricks.min_by_key(|usage| usage.free_bytes)
+    }
+
+    /// Chooses the subvolume for a new file: the one that NUFA prefers if that is usable, and otherwise as
+    /// [`Self::placement`].
+    pub(super) async fn placement_of_new(&self, layout: &Layout, hashed: usize) -> usize {
+        let is_local =
+            |at: &usize| self.brick_numbers(*at).into_iter().any(|brick| self.transport.is_local(brick));
+        let preferred: Option<usize> = match self.options.preference {
+            Preference::None => None,
+            Preference::Local => (0..self.subvolumes.len()).find(is_local),
+            Preference::Subvolume(at) => Some(at),
+        };
+        if let Some(at) =
+            preferred.filter(|at| layout.ranges[*at].is_some() && !self.options.is_decommissioned[*at])
+            && self.subvolumes[at].is_connected()
+            && self.usages().await[at].is_some_and(|usage| usage.fits(0))
+        {
+            return at;
+        }
+        self.placement(layout, hashed, 0).await
     }
 
     /// Chooses the subvolume for a file of `bytes` bytes (`dht_free_disk_available_subvol`). That is

@@ -212,7 +212,7 @@ impl Volume {
         let mut layout = self.layout(caller, parent).await?;
         loop {
             let hashed = layout.hashed_subvolume(name).ok_or(Errno::IO)?;
-            let at = if kind == FILE { self.placement(&layout, hashed, 0).await } else { hashed };
+            let at = if kind == FILE { self.placement_of_new(&layout, hashed).await } else { hashed };
             let gfid = self.transport.new_gfid();
             let mut xdata = if is_checked { Self::create_xdata(&layout, at, gfid) } else { gfid_xdata(gfid) };
             xdata.pairs.extend_from_slice(&extra.pairs);
@@ -278,6 +278,9 @@ impl Volume {
             let link = self.link_on(caller, cached, inode.gfid, parent.gfid, name, &xdata);
             let linked =
                 self.create_at((parent.gfid, name), &layout, inode.gfid, (hashed, cached), false, link).await;
+            if let (Ok(file), true) = (&linked, hashed != cached) {
+                Box::pin(self.give_link_file_away(caller, hashed, file)).await;
+            }
             self.unpin(pinned);
             match linked {
                 Err(Errno::AGAIN) => layout = self.newer_layout(caller, parent, &layout).await?,

@@ -98,6 +98,14 @@ impl Volume {
         }
     }
 
+    /// Gives a new link file the owner of its `file`, so that this owner can remove it from a sticky directory
+    /// with upstream's client. A link file that keeps its creator as owner works otherwise.
+    pub(super) async fn give_link_file_away(&self, creator: &Caller<'_>, hashed: usize, file: &Iatt) {
+        if (file.uid, file.gid) != (0, 0) || (creator.uid, creator.gid) != (0, 0) {
+            let _ = self.inode_on(hashed, file.gfid).chown(file).await;
+        }
+    }
+
     /// Runs `create`, which creates a name on subvolume `at`. If that is not the hashed subvolume, a link
     /// file is first created on the hashed one. Fails with EAGAIN if the name now hashes elsewhere.
     /// `is_checked` means that the request carries the parent's layout, so the brick may detect that instead.

@@ -1,8 +1,8 @@
 //! Rebalance and `remove-brick`: fixes the layouts of all directories, then migrates each file to its hashed
 //! subvolume. docs/gluster-rebalance.md describes the protocol.
 //!
-//! *Invariant:* a source loses its data only after every brick of the destination has an identical, durable
-//! copy.
+//! *Invariant:* a source loses its data only after every brick of the destination has an identical copy,
+//! which is durable unless `ensure-durability` is off.
 //!
 //! *Invariant:* all state is on the bricks, so running the same plan again resumes an interrupted rebalance.
 
@@ -14,6 +14,7 @@ mod migrate;
 mod open_file;
 mod record;
 mod recover;
+mod single;
 mod special;
 mod switch;
 

@@ -8,9 +8,8 @@ use gluster_format::fop::{Rename, Request};
 use gluster_format::rpc::Caller;
 
 use super::entry_ops::{FORCE_REPLACE_KEY, INTERNAL_FOP_KEY};
-use super::lookup::ATTEMPTS_MAX;
 use super::subvolume_inode::{ONLY_LINK_FILE, internal_xdata, optional};
-use super::{CTIME, Expected, PARENT_TIMES, Volume};
+use super::{CTIME, Expected, PARENT_TIMES, Retries, Volume};
 use crate::Errno;
 use crate::inode::Inode;
 use crate::replicate::{HeldLocks, Loc, Lock, Transaction, TransactionType};
@@ -59,8 +58,9 @@ impl Volume {
         new: (&Inode, &[u8]),
         expected: Expected,
     ) -> Result<(), Errno> {
-        for _ in 0..ATTEMPTS_MAX {
-            match self.try_to_rename(caller, old, new, expected).await {
+        let (mut retries, mut target): (Retries, Option<Gfid>) = (Retries::default(), None);
+        while retries.allows_another(target) {
+            match self.try_to_rename(caller, old, new, expected, &mut target).await {
                 Err(Errno::AGAIN) => {
                     for parent in [old.0.gfid, new.0.gfid] {
                         Box::pin(self.lookup_directory(caller, Loc::Inode(parent), parent)).await?;
@@ -75,21 +75,24 @@ impl Volume {
         Err(Errno::STALE)
     }
 
-    /// One attempt at a rename. Fails with EAGAIN if either name changed before it was locked.
+    /// One attempt at a rename. Fails with EAGAIN if either name changed before it was locked. Leaves the
+    /// inode that had the new name in `seen`.
     async fn try_to_rename(
         &self,
         caller: &Caller<'_>,
         (from, old): (&Inode, &[u8]),
         (to, new): (&Inode, &[u8]),
         expected: Expected,
+        seen: &mut Option<Gfid>,
     ) -> Result<(), Errno> {
-        let (source, _) = self.lookup(caller, from, old).await?;
+        let (source, attributes) = self.lookup(caller, from, old).await?;
         let target = match self.lookup(caller, to, new).await {
             Ok(target) => Some(target),
             Err(Errno::NOENT) => None,
             Err(errno) => return Err(errno),
         };
         let (target, names) = target.map_or((None, 0), |(target, found)| (Some(target), found.nlink));
+        *seen = target.as_ref().map(|target| target.gfid);
         expected.check(target.as_deref())?;
         match &target {
             Some(target) if target.gfid == source.gfid => return Ok(()),
@@ -126,6 +129,9 @@ impl Volume {
         let done = match self.protect_both(&old, &new).await {
             Ok(names) => {
                 let done = self.rename_file(caller, &source, target.as_deref(), (&old, &new), expected).await;
+                if done.is_ok() && source.subvolume() != new.hashed {
+                    Box::pin(self.give_link_file_away(caller, new.hashed, &attributes)).await;
+                }
                 self.release_names(names, done)
             }
             Err(errno) => Err(errno),

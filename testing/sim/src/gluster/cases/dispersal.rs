@@ -143,3 +143,11 @@ fn a_rollback_by_the_self_heal_daemon_leaves_no_mark() {
         "c0 Mkdir d; c0 Write d/a w0 w1 w2; c0 Write a w0 w1 w2; remount; on c3>b3 Write: kill c3; c3 rebalance",
     );
 }
+
+#[test]
+fn a_mount_heals_a_file_that_it_looks_up() {
+    check(
+        &Shape { mounts_heal: true, ..dispersed(2, 1) },
+        "c0 Write a w0; cut b0; c0 Write a w0; mend; c0 Stat a; c1 Write b p p p; cut b1; c1 Read a !",
+    );
+}

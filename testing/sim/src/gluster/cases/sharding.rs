@@ -126,3 +126,10 @@ fn a_marker_that_comes_back_without_its_xattrs_is_removed() {
          c1 Stat a &; until b1 MkNod internal/#1 &; cut b1; c1 Unlink a &; until Unlink internal/#1: &; kill c1",
     );
 }
+
+#[test]
+fn a_handle_that_a_killed_brick_has_left_does_not_keep_the_shards() {
+    for replication in [Replication::Single, Replication::Three] {
+        check(&sharded(1, replication), "c0 Write a w1 w2; within 12: kill b0; c0 Unlink a");
+    }
+}

@@ -20,7 +20,7 @@ use crate::{Errno, Volume};
 
 /// The wait between changing layouts and the first migration. Clients cache a layout for one second by
 /// default.
-const LAYOUT_GRACE: Duration = Duration::from_secs(2);
+pub(super) const LAYOUT_GRACE: Duration = Duration::from_secs(2);
 /// The most passes that migrate files. Later passes retry failures, and catch files that were renamed into
 /// directories already visited.
 const PASSES_MAX: u32 = 4;
@@ -209,12 +209,12 @@ impl Crawl<'_> {
         self.volume.update_layout(gfid, update).await.map(drop)
     }
 
-    async fn process_files(
+    async fn process_files<'e>(
         &mut self,
         parent: Gfid,
         layout: &Layout,
         at: usize,
-        files: &[DirEntry],
+        files: &'e [DirEntry],
     ) -> Result<(), Errno> {
         let (volume, plan, progress) = (self.volume, self.plan, self.progress);
         let is_leaving = volume.options.is_decommissioned[at];
@@ -229,11 +229,10 @@ impl Crawl<'_> {
             self.set_commit(parent, layout, at, MIGRATING).await?;
             let _ = volume.transport.sleep(LAYOUT_GRACE).await;
         }
-        let handle = |entry| async move {
-            (
-                entry,
-                Candidate { volume, plan, progress, parent, layout, at, entry }.process(moves(entry)).await,
-            )
+        let handle = |entry: &'e DirEntry| async move {
+            let (name, gfid, is_in_migration) = (&*entry.name, entry.attributes.gfid, entry.is_in_migration);
+            let file = Candidate { volume, plan, progress, parent, layout, at, name, gfid, is_in_migration };
+            (entry, file.process(moves(entry)).await)
         };
         let mut outcomes =
             futures_util::stream::iter(files).map(handle).buffer_unordered(plan.parallelism.max(1));

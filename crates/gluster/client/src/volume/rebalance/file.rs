@@ -12,7 +12,6 @@ use super::{Outcome, RebalancePlan, RebalanceProgress, SkipReason, special};
 use crate::inode::{FILE, kind};
 use crate::layout::Layout;
 use crate::replicate::{Loc, Lock};
-use crate::volume::listing::DirEntry;
 use crate::volume::namespace_locks::ENTRY_SYNC_DOMAIN;
 use crate::volume::rename::FILE_MIGRATE_DOMAIN;
 use crate::volume::subvolume_inode::{SubvolumeInode, dht_caller, optional};
@@ -29,7 +28,10 @@ pub(super) struct Candidate<'a> {
     pub parent: Gfid,
     pub layout: &'a Layout,
     pub at: usize,
-    pub entry: &'a DirEntry,
+    pub name: &'a [u8],
+    pub gfid: Gfid,
+    /// The file has the marks of a migration, which may be abandoned.
+    pub is_in_migration: bool,
 }
 
 pub(super) fn allocated_bytes(file: &Iatt) -> u64 {
@@ -38,19 +40,19 @@ pub(super) fn allocated_bytes(file: &Iatt) -> u64 {
 
 impl Candidate<'_> {
     fn name(&self) -> Name {
-        (self.parent, self.entry.name.clone())
+        (self.parent, self.name.to_vec())
     }
 
     /// Rebalances one file: recovers any abandoned migration of it, migrates it if `moves` is true, and
     /// repairs its link files.
     pub async fn process(self, moves: bool) -> Result<Outcome, Errno> {
-        let Self { volume, entry, at, .. } = self;
+        let Self { volume, at, .. } = self;
         if self.progress.stop.load(Relaxed) {
             return Err(Errno::INTR);
         }
-        let hashed = self.layout.hashed_subvolume(&entry.name).ok_or(Errno::IO)?;
-        if entry.is_in_migration {
-            volume.recover_migration(at, entry.attributes.gfid, &[self.name()]).await?;
+        let hashed = self.layout.hashed_subvolume(self.name).ok_or(Errno::IO)?;
+        if self.is_in_migration {
+            volume.recover_migration(at, self.gfid, &[self.name()]).await?;
         }
         if hashed == at {
             return Ok(Outcome::Settled);
@@ -66,7 +68,7 @@ impl Candidate<'_> {
     /// Migrates the file whose name hashes to subvolume `hashed`, retrying if applications change it
     /// meanwhile. Leaves in `names` those of the file's names that may need a DHT link file afterwards.
     async fn migrate(&self, hashed: usize, names: &mut Vec<Name>) -> Result<Outcome, Errno> {
-        let place = Loc::Name(self.parent, &self.entry.name);
+        let place = Loc::Name(self.parent, self.name);
         for _ in 0..ATTEMPTS_MAX {
             let found = optional(self.volume.subvolumes[self.at].lookup(&dht_caller(), place).await)?;
             let Some(found) = found.filter(|found| !found.is_link_file()) else {
@@ -75,8 +77,7 @@ impl Candidate<'_> {
             let source = self.volume.inode_on(self.at, found.attributes.gfid).strict();
             // Lock the file, then the name: the order that upstream and renames use.
             let attempt = async {
-                let lock =
-                    Lock::Entry { domain: ENTRY_SYNC_DOMAIN, directory: self.parent, name: &self.entry.name };
+                let lock = Lock::Entry { domain: ENTRY_SYNC_DOMAIN, directory: self.parent, name: self.name };
                 let held = self.volume.subvolumes[hashed].lock(vec![lock]).await?;
                 let outcome = self.attempt(source, hashed, names).await;
                 self.volume.subvolumes[hashed].unlock(held);

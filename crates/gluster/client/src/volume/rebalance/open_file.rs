@@ -138,6 +138,9 @@ impl OpenFile<'_> {
     }
 
     pub async fn sync(&self) -> Result<(), Errno> {
+        if !self.file.volume.options.flushes_copies {
+            return self.check_connections();
+        }
         let request = |fd| Request::Fsync(Fsync { gfid: self.file.gfid, fd, ..Fsync::default() });
         self.call(self.file.members(), &[], request).await.map(drop)
     }

@@ -1,0 +1,85 @@
+//! The heals that a mount starts when it finds a stale fragment, or on request.
+
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex};
+
+use std::time::Duration;
+
+use gluster_format::Gfid;
+
+use super::Outcome;
+use crate::Errno;
+use crate::brick_set::BrickSet;
+use crate::disperse::fragment::METADATA;
+use crate::disperse::health::Health;
+use crate::disperse::{DisperseSet, locked};
+use crate::heal_queue::HealQueue;
+use crate::state::TranslatorState;
+
+/// The pause before a requested heal tries again to exclude another healer.
+const BUSY_PAUSE: Duration = Duration::from_millis(100);
+
+/// A mount's heals on one disperse set.
+#[derive(Default)]
+pub struct BackgroundHeals {
+    /// Off for the daemons, and for `heal info`, which must not change what it reports.
+    is_enabled: AtomicBool,
+    queue: Mutex<HealQueue>,
+}
+
+/// Whether a connected brick has missed a finished change. Sizes and names also differ for a moment during a
+/// change, so they do not count alone. A brick that another healer is rebuilding is left to that healer.
+fn has_sink(inode: &Health) -> bool {
+    let outdated: BrickSet = inode.select(|it| it.version != inode.version()).difference(inode.healing());
+    let is_missing: bool = !inode.absent().is_empty() && inode.is_dirty(METADATA);
+    !inode.good().is_empty() && (is_missing || !outdated.is_empty())
+}
+
+impl DisperseSet {
+    /// Lets lookups start heals, up to `background-heals`.
+    pub fn enable_background_heals(&self) {
+        self.background.is_enabled.store(true, Relaxed);
+    }
+
+    /// Starts or queues a heal if a lookup has found a brick that needs one.
+    pub(in crate::disperse) fn heal_if_stale(self: &Arc<Self>, gfid: Gfid, inode: &Health) {
+        let (running_max, queued_max): (usize, usize) = self.options.background_heals();
+        if self.background.is_enabled.load(Relaxed)
+            && has_sink(inode)
+            && locked(&self.background.queue).admit(gfid, running_max, queued_max)
+        {
+            self.transport.spawn(Arc::clone(self).run_heal_queue(gfid));
+        }
+    }
+
+    /// Returns a boxed future, because a heal makes lookups, which leads back here.
+    fn run_heal_queue(self: Arc<Self>, first: Gfid) -> crate::Task {
+        Box::pin(async move {
+            let mut next: Option<Gfid> = Some(first);
+            while let Some(gfid) = next {
+                // After a failure the inode stays in the bricks' indices, for the self-heal daemon.
+                let _ = self.heal(gfid, false).await;
+                next = locked(&self.background.queue).next_after(gfid);
+            }
+        })
+    }
+
+    /// Heals an inode now, after any other healer. Returns the bricks' states in the form of `trusted.ec.heal`.
+    pub async fn heal_on_request(self: &Arc<Self>, gfid: Gfid) -> Result<String, Errno> {
+        while self.heal(gfid, true).await? == Outcome::Busy {
+            self.transport.sleep(BUSY_PAUSE).await.map_err(|_| Errno::NOTCONN)?;
+        }
+        let good: BrickSet = self.survey(gfid).await.good();
+        Ok(format!("Good: {}, Bad: {}", self.mask(good), self.mask(self.all().difference(good))))
+    }
+
+    pub(in crate::disperse) fn add_background_state(&self, state: &mut TranslatorState) {
+        let (running_max, queued_max): (usize, usize) = self.options.background_heals();
+        let (running, queued): (usize, usize) = locked(&self.background.queue).counts();
+        state.add("background-heals", running_max);
+        state.add("heal-wait-qlength", queued_max);
+        state.add("healers", running);
+        state.add("heal-waiters", queued);
+    }
+}

@@ -1,0 +1,62 @@
+//! Removes a file of which only the gfid handle is left, because a brick died in the middle of its last unlink.
+
+use gluster_format::Gfid;
+use gluster_format::dict::{Dict, Value};
+use gluster_format::fop::{Link, Lookup, PrePost, Reply, Request, Unlink};
+use gluster_format::rpc::Caller;
+
+use super::{Volume, internal_xdata};
+use crate::brick_set::BrickSet;
+use crate::replicate::{Replicate, Replies};
+use crate::transport::RawReply;
+
+/// The xdata key that asks how often a file is open on a brick.
+const OPEN_COUNT: &str = "glusterfs.open-fd-count";
+
+/// The bricks that have the file, if every brick has replied and none has it open or under a name.
+async fn orphans_on(subvolume: &Replicate, gfid: Gfid) -> BrickSet {
+    let xdata: Dict<'_> = Dict::from_iter([(OPEN_COUNT.as_bytes(), Value::Uint(4))]);
+    let request = |_| Request::Lookup(Lookup { gfid, xdata: xdata.clone(), ..Lookup::default() });
+    let all: BrickSet = BrickSet::first(subvolume.replica_count());
+    let replies: Replies = subvolume.call(all, &Caller::default(), &[], request).await;
+    let is_orphan = |answer: &RawReply| {
+        let decoded = answer.decode::<Reply<'_, PrePost>>();
+        decoded.is_ok_and(|(it, _)| it.body.pre.nlink == 0 && it.xdata.number(OPEN_COUNT) == Some(0))
+    };
+    let is_certain: bool = replies.succeeded().union(replies.absent()) == all
+        && replies.successes().all(|(_, it)| is_orphan(it));
+    if is_certain { replies.succeeded() } else { BrickSet::NONE }
+}
+
+impl Volume {
+    /// Removes the orphaned handles of a file. No request does that, so the file gets the unused `name` in
+    /// `parent` and loses it again. Returns whether there were any. A disperse set outvotes such a brick instead.
+    pub(crate) async fn remove_orphaned_handles(&self, gfid: Gfid, parent: Gfid, name: &[u8]) -> bool {
+        let (root, mut has_removed): (&Caller<'_>, bool) = (&Caller::default(), false);
+        for subvolume in self.subvolumes.iter().filter(|_| self.dispersal.is_none()) {
+            let orphans: BrickSet = orphans_on(subvolume, gfid).await;
+            if orphans.is_empty() {
+                continue;
+            }
+            let link = |_| {
+                Request::Link(Link {
+                    gfid,
+                    new_parent: parent,
+                    new_name: name.into(),
+                    xdata: internal_xdata(),
+                })
+            };
+            let linked: BrickSet = subvolume.call(orphans, root, &[], link).await.succeeded();
+            let unlink = |_| {
+                Request::Unlink(Unlink {
+                    parent,
+                    name: name.into(),
+                    xdata: internal_xdata(),
+                    ..Unlink::default()
+                })
+            };
+            has_removed |= !subvolume.call(linked, root, &[], unlink).await.succeeded().is_empty();
+        }
+        has_removed
+    }
+}
