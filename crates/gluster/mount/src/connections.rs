@@ -31,6 +31,9 @@ use leasing::Leasing;
 use liveness::{Liveness, PeerState};
 pub use times::TimestampMode;
 
+/// What a brick says to a client that it does not admit.
+pub const REFUSAL: &str = "Authentication failed";
+
 /// How long a graph switch waits for newly added bricks, which `glusterd` announces before they listen.
 const BRICK_START_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -311,7 +314,7 @@ impl BrickConnections {
 
     /// Whether a disconnected brick has refused to authenticate this client.
     pub fn is_refused(&self) -> bool {
-        self.describe_disconnected().contains("Authentication failed")
+        self.describe_disconnected().contains(REFUSAL)
     }
 
     /// Records that a brick has connected or disconnected, which starts a new epoch.

@@ -10,6 +10,7 @@ use clap::{Arg, ArgAction, ArgMatches, Command};
 use mount_options::glusterfs::TABLE;
 use supervisor::mount::{USAGE_ERROR, notify_helper};
 
+use crate::connections::REFUSAL;
 use crate::options::MountRequest;
 use crate::start::{self, Failure};
 
@@ -90,7 +91,9 @@ pub fn command_line() -> Command {
         .about("Mount a GlusterFS volume, with the arguments of the original's client")
         .long_about(
             "Mount a GlusterFS volume, with the arguments of the original's client. See mount.glusterfs for the \
-             options. `--entry-timeout=0` also turns leases off, unless --cache-size is given.\n\n\
+             options. `--entry-timeout=0` also turns leases off, unless --cache-size is given. The option \
+             defer-connect is always set. If the bricks refuse the client, nothing is mounted, but \
+             the exit status is 0, as with the original.\n\n\
              No link named glusterfs is installed, because the original's programs run that command \
              for other purposes. A link that you create works.",
         )
@@ -117,11 +120,7 @@ pub fn command_line() -> Command {
 
 /// The entry point of `glusterfs`.
 pub fn glusterfs(args: Vec<OsString>) -> ExitCode {
-    let words: Vec<String> = args.iter().map(|word| word.to_string_lossy().into_owned()).collect();
-    run(&words).unwrap_or_else(|(status, why)| {
-        eprintln!("{PROGRAM}: {why}");
-        ExitCode::from(status)
-    })
+    start::main(PROGRAM, &args, run)
 }
 
 fn run(words: &[String]) -> Result<ExitCode, Failure> {
@@ -140,8 +139,11 @@ fn run(words: &[String]) -> Result<ExitCode, Failure> {
     }
     if !matches.get_flag("no-daemon") {
         // The daemon keeps these arguments, because scripts search the process list for them.
-        start::start(&request, &[PROGRAM, "--no-daemon"], words)?;
-        return Ok(ExitCode::SUCCESS);
+        return match start::start(&request, &[PROGRAM, "--no-daemon"], words) {
+            // Upstream's client has exited with status 0 when the bricks refuse it. Its daemon then unmounts.
+            Err((_, why)) if why.contains(REFUSAL) => Err((0, why)),
+            started => started.map(|()| ExitCode::SUCCESS),
+        };
     }
     if let Some(path) = matches.get_one::<String>("pid-file") {
         let written: Result<(), String> = write_pid_file(path, std::process::id());
@@ -174,6 +176,9 @@ fn mount_words(matches: &ArgMatches) -> Result<Vec<String>, String> {
             if value.contains(',') && name != "fuse-mountopts" {
                 return Err(format!("--{name}: the value cannot contain a comma"));
             }
+            if name == "use-readdirp" && gluster_format::volfile::boolean(value).is_none() {
+                return Err(format!("--{name}: `{value}` is neither yes nor no"));
+            }
             let is_bare: bool = value == "yes" && !TABLE.takes_value(mount_option);
             let option =
                 |part: &str| if is_bare { mount_option.into() } else { format!("{mount_option}={part}") };
@@ -184,6 +189,7 @@ fn mount_words(matches: &ArgMatches) -> Result<Vec<String>, String> {
     if values("entry-timeout").next_back() == Some("0") && values("cache-size").next().is_none() {
         options.push("cache-size=0".to_owned());
     }
+    options.push("defer-connect".to_owned());
     options.push(if matches.get_flag("read-only") { "ro" } else { "rw" }.to_owned());
     Ok(vec![source, values("DIRECTORY").collect(), "-o".to_owned(), options.join(",")])
 }
@@ -202,11 +208,11 @@ mod tests {
             translated(
                 "glusterfs --acl -s a --volfile-server=b --volfile-id /v --gid-timeout -1 --read-only /mnt"
             ),
-            "a,b:/v /mnt -o gid-timeout=-1,acl=yes,ro"
+            "a,b:/v /mnt -o gid-timeout=-1,acl=yes,defer-connect,ro"
         );
         assert_eq!(
             translated("glusterfs -f /v.vol --enable-ino32 /mnt --fuse-mountopts=noatime,nodev"),
-            "/v.vol /mnt -o fuse-mountopts=noatime,fuse-mountopts=nodev,enable-ino32,rw"
+            "/v.vol /mnt -o fuse-mountopts=noatime,fuse-mountopts=nodev,enable-ino32,defer-connect,rw"
         );
     }
 

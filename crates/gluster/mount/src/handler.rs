@@ -1,16 +1,19 @@
 //! Translates FUSE requests into operations on the volume.
 
 mod attributes;
+mod commands;
 mod files;
 mod gfid_access;
 mod hold;
 mod introspection;
 mod listing;
 mod locks;
+mod meta_requests;
 mod pages;
 mod positions;
 mod resent;
 mod restart;
+mod stat_retries;
 mod timeouts;
 mod xattrs;
 
@@ -22,12 +25,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use async_lock::{RwLock, RwLockReadGuard};
-use fuse::abi::{InitFlags, OpenOut};
+use fuse::abi::{AttrOut, InitFlags, OpenOut};
 use fuse::{Answer, Call, Errno, Operation, Request, Server};
 use gluster_client::{DirStream, FileSystem, Handle, Inode};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
-use gluster_format::volfile::Volume as Translator;
+use gluster_format::{Gfid, ROOT};
 use supervisor::mount::Traffic;
 
 use crate::connections::BrickConnections;
@@ -35,12 +38,15 @@ use crate::handover::HandoverStore;
 use crate::kernel_cache::{KernelCache, PendingReply};
 use crate::meta;
 use crate::nodes::{HandleTable, Nodes};
+use crate::options::MountRequest;
 use crate::pruning::Pruning;
 use crate::sync::locked;
 use hold::Hold;
+use introspection::Introspection;
 use locks::{LockRecords, Waiters};
 use positions::Positions;
 pub use restart::UPGRADE;
+use stat_retries::StatRetries;
 
 type Outcome = Result<Answer, Errno>;
 
@@ -68,6 +74,8 @@ pub struct Options {
     pub has_gfid_directory: bool,
     /// `direct-io-mode`: reads and writes bypass the page cache.
     pub direct_io: bool,
+    /// `use-readdirp`: a listing gives the kernel the attributes of its entries.
+    pub lists_attributes: bool,
     /// `lru-limit`: the number of unused inodes that the kernel may cache; 0 for no limit.
     pub inodes_max: usize,
 }
@@ -101,6 +109,8 @@ pub struct Handler {
     waiters: Mutex<Waiters>,
     /// Serializes reopening the files that the previous daemon process had open.
     reclaiming: async_lock::Mutex<()>,
+    /// Serializes the migrations that applications ask for.
+    migrating: async_lock::Mutex<()>,
     /// Every running FUSE request holds this lock shared. A daemon upgrade takes it exclusively, to wait for
     /// them.
     serving: RwLock<()>,
@@ -112,8 +122,8 @@ pub struct Handler {
     /// file's size at its last read if known.
     unleased_pages: Mutex<rustc_hash::FxHashMap<u64, Option<u64>>>,
     options: Options,
-    /// The translators of the current volfile, for `.meta` and statedumps.
-    translators: Mutex<Vec<Translator>>,
+    introspection: Introspection,
+    retries: Mutex<StatRetries>,
     groups: Mutex<HashMap<u32, (Instant, Vec<u32>)>>,
 }
 
@@ -127,11 +137,12 @@ impl Handler {
     pub fn new(
         connections: &Arc<BrickConnections>,
         volume: Arc<FileSystem>,
-        root: Option<Arc<Inode>>,
-        options: Options,
+        root: Option<Gfid>,
+        request: &MountRequest,
         server: &Server,
         store: &mut HandoverStore,
     ) -> std::io::Result<Self> {
+        let options: Options = request.options;
         let nodes = Arc::new(Nodes::new(
             store.table("nodes")?,
             Pruning::start(options.inodes_max, server.notifier())?,
@@ -139,7 +150,7 @@ impl Handler {
         let kernel = Arc::new(KernelCache::new(server, Arc::clone(&nodes)));
         connections.set_kernel_cache(&kernel);
         if let Some(root) = root {
-            nodes.register(root);
+            nodes.register_root(&root);
         }
         Ok(Self {
             is_distributed: volume.is_distributed().into(),
@@ -155,12 +166,14 @@ impl Handler {
             locks: LockRecords::new(store.table("locks")?).into(),
             waiters: Mutex::default(),
             reclaiming: async_lock::Mutex::default(),
+            migrating: async_lock::Mutex::default(),
             serving: RwLock::default(),
             can_restart: server.negotiated().flags.contains(InitFlags::HAS_RESEND),
             can_map_uncached: server.negotiated().flags.contains(InitFlags::DIRECT_IO_ALLOW_MMAP),
             unleased_pages: Mutex::default(),
             options,
-            translators: Mutex::default(),
+            introspection: Introspection::new(request),
+            retries: Mutex::default(),
             groups: Mutex::default(),
         })
     }
@@ -216,7 +229,11 @@ impl Handler {
     }
 
     async fn inode(&self, volume: &FileSystem, node: u64) -> Result<Arc<Inode>, Errno> {
-        self.nodes.get(node, async |gfid| Box::pin(volume.resolve(gfid)).await.map_err(to_fuse_errno)).await
+        let resolve = async |gfid: Gfid| match gfid {
+            ROOT => volume.root(&Caller::default()).await.map(|(root, _)| root),
+            _ => volume.resolve(gfid).await,
+        };
+        self.nodes.get(node, async |gfid| Box::pin(resolve(gfid)).await.map_err(to_fuse_errno)).await
     }
 
     /// Executes one FUSE request and sends its reply.
@@ -239,6 +256,10 @@ impl Handler {
             let outcome: Outcome = self.answer_meta(&request);
             return call.answer(outcome);
         }
+        if commands::is_command(&request) {
+            let outcome: Outcome = Box::pin(self.run_command(&request)).await;
+            return call.answer(outcome);
+        }
         let (serving, pending) = (self.serving.read().await, PendingReply::new());
         let mut outcome = match request.operation {
             Operation::Read(&read) => return self.read(call, &read, &pending).await,
@@ -253,8 +274,11 @@ impl Handler {
             // again.
             outcome = Err(Errno::STALE);
         }
+        if let Some(attr) = locked(&self.retries).observe(&request, &outcome) {
+            return call.answer(Ok(Answer::Attr(AttrOut::new(attr, Duration::ZERO))));
+        }
         self.check_pages(&pending, &request, &mut outcome).await;
-        let outcome = match introspection::meta_directory(&request) {
+        let outcome = match meta_requests::meta_directory(&request) {
             Some(directory) if outcome.is_err() => Ok(directory),
             _ => self.with_timeouts(&pending, &request, outcome),
         };

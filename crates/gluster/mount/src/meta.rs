@@ -36,22 +36,62 @@ pub fn node(path: &str) -> u64 {
     NODES.start() | xxh64(path.as_bytes(), 0) >> 16
 }
 
+/// The kernel caches the target of a symbolic link, so a link with another target is another node.
+fn node_with(path: &str, content: &Content) -> u64 {
+    match content {
+        Content::Link(target) => node(&format!("{path}/{target}")),
+        _ => node(path),
+    }
+}
+
 impl Tree {
-    /// Builds the tree for the translators of the current volfile.
-    pub fn new(translators: &[Translator], states: &[TranslatorState]) -> Self {
+    /// Builds the tree for numbered graphs, of which the last is the current one and has the `states`.
+    pub fn new(graphs: &[(u64, Vec<Translator>)], states: &[TranslatorState]) -> Self {
         let mut tree: Self = Self { paths: vec![(NAME.to_owned(), Content::Directory)] };
         let version: String =
             format!("{{\n  \"Package Version\": \"Lockstep {}\"\n}}", env!("CARGO_PKG_VERSION"));
-        tree.add(NAME, "version", line(&version));
-        let graphs: String = tree.add(NAME, "graphs", Content::Directory);
-        let active: String = tree.add(&graphs, "active", Content::Directory);
-        for translator in translators {
-            tree.add_translator(&active, translator, states.iter().find(|it| it.name == translator.name));
-        }
-        if let Some(top) = translators.last() {
-            tree.add(&active, "top", Content::Link(file_name(&top.name)));
+        tree.add_file("version", &version);
+        let all: String = tree.add(NAME, "graphs", Content::Directory);
+        let Some(((number, translators), earlier)) = graphs.split_last() else { return tree };
+        tree.add(&all, "active", Content::Link(number.to_string()));
+        tree.add_graph(&all, *number, translators, states);
+        for (number, translators) in earlier {
+            tree.add_graph(&all, *number, translators, &[]);
         }
         tree
+    }
+
+    /// Adds a file of one or more lines below [`NAME`], and the directories that lead to it.
+    pub fn add_file(&mut self, path: &str, text: &str) {
+        for (end, _) in path.match_indices('/') {
+            let directory: String = format!("{NAME}/{}", &path[..end]);
+            if !self.paths.iter().any(|(known, _)| *known == directory) {
+                self.paths.push((directory, Content::Directory));
+            }
+        }
+        self.paths.push((format!("{NAME}/{path}"), line(text)));
+    }
+
+    /// Adds `root`, which stands for upstream's translator `mount/fuse`.
+    pub fn add_root(&mut self, mount_point: &str, state: &TranslatorState) {
+        let root: Translator = Translator::new("root", "mount/fuse").option("mountpoint", mount_point);
+        self.add_translator(NAME, &root, Some(state));
+    }
+
+    fn add_graph(
+        &mut self,
+        graphs: &str,
+        number: u64,
+        translators: &[Translator],
+        states: &[TranslatorState],
+    ) {
+        let graph: String = self.add(graphs, &number.to_string(), Content::Directory);
+        for translator in translators {
+            self.add_translator(&graph, translator, states.iter().find(|it| it.name == translator.name));
+        }
+        if let Some(top) = translators.last() {
+            self.add(&graph, "top", Content::Link(file_name(&top.name)));
+        }
     }
 
     fn add_translator(&mut self, graph: &str, translator: &Translator, state: Option<&TranslatorState>) {
@@ -80,14 +120,14 @@ impl Tree {
 
     /// The content of a node, unless a graph switch has removed it.
     pub fn content(&self, id: u64) -> Option<&Content> {
-        self.paths.iter().find(|(path, _)| node(path) == id).map(|(_, content)| content)
+        self.paths.iter().find(|(path, content)| node_with(path, content) == id).map(|(_, content)| content)
     }
 
     /// The name, node ID and content of each entry of a directory.
     pub fn entries(&self, directory: u64) -> impl Iterator<Item = (&str, u64, &Content)> {
         self.paths.iter().filter_map(move |(path, content)| {
             let (parent, name) = path.rsplit_once('/')?;
-            (node(parent) == directory).then(|| (name, node(path), content))
+            (node(parent) == directory).then(|| (name, node_with(path, content), content))
         })
     }
 }
@@ -114,10 +154,15 @@ mod tests {
             name: "c".to_owned(),
             fields: vec![("connected".to_owned(), "1".to_owned())],
         };
-        let tree = Tree::new(&gluster_format::volfile::parse(text).unwrap(), &[state]);
-        let id = |path: &str| node(&format!(".meta/graphs/active/{path}"));
+        let graph = gluster_format::volfile::parse(text).unwrap();
+        let mut tree = Tree::new(&[(0, graph.clone()), (1, graph)], &[state]);
+        tree.add_file("logging/loglevel", "7");
+        assert_eq!(tree.entries(node(".meta/logging")).map(|it| it.2).collect::<Vec<_>>(), [&line("7")]);
+        assert_eq!(tree.content(node(".meta/graphs/active/1")), Some(&Content::Link("1".to_owned())));
+        assert_eq!(tree.content(node(".meta/graphs/0/c/private")), Some(&Content::File(String::new())));
+        let id = |path: &str| node(&format!(".meta/graphs/1/{path}"));
         assert_eq!(tree.content(id("c/private")), Some(&line("connected = 1")));
-        assert_eq!(tree.content(id("-top/subvolumes/0")), Some(&Content::Link("../../c".to_owned())));
+        assert_eq!(tree.content(id("-top/subvolumes/0/../../c")), Some(&Content::Link("../../c".to_owned())));
         let options: Vec<_> = tree.entries(id("c/options")).collect();
         assert_eq!(options, [("remote-host", id("c/options/remote-host"), &line("h"))]);
         assert!(tree.paths.iter().all(|(path, _)| NODES.contains(&node(path))));

@@ -93,6 +93,12 @@ impl Nodes {
         Self { all: Mirrored::new(records).into(), pruning: pruning.into() }
     }
 
+    /// Registers the mount's root, which is looked up at its first use.
+    pub fn register_root(&self, gfid: &Gfid) {
+        let (all, (high, low)) = (&mut *locked(&self.all), Uuid::from_bytes(*gfid).as_u64_pair());
+        all.objects.insert(ROOT_ID, (all.records.insert([ROOT_ID, high, low, 1]), None));
+    }
+
     /// Registers an inode and increments its lookup count. Returns its node ID.
     pub fn register(&self, inode: Arc<Inode>) -> u64 {
         let mut all = locked(&self.all);
@@ -135,6 +141,11 @@ impl Nodes {
     /// The IDs of all nodes that the kernel knows.
     pub fn ids(&self) -> Vec<u64> {
         locked(&self.all).objects.keys().copied().collect()
+    }
+
+    /// The number of nodes that the kernel knows.
+    pub fn count(&self) -> usize {
+        locked(&self.all).objects.len()
     }
 
     /// Replaces every inode with its counterpart in a new graph.
@@ -190,6 +201,11 @@ impl<T> HandleTable<T> {
         let (slot, None) = all.objects.get(&fh)? else { return None };
         let [_, node, flags] = all.records.get(*slot);
         Some((node, flags as u32))
+    }
+
+    /// The node ID of each open file or directory.
+    pub fn nodes(&self) -> Vec<u64> {
+        locked(&self.0).records.iter().map(|(_, [_, node, _])| node).collect()
     }
 
     /// All FUSE file handles, including those from before a daemon restart that have not been reopened yet.

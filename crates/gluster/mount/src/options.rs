@@ -63,6 +63,8 @@ pub struct MountRequest {
     pub oom_score: Option<i16>,
     pub log_file: Option<PathBuf>,
     pub log_level: LevelFilter,
+    /// `defer-connect`: mount even if the volume's root cannot be reached.
+    pub defers_connect: bool,
     /// `mount -f`: check the arguments, but do not mount.
     pub is_dry: bool,
     /// The invalid mount options. A new mount refuses them, but a daemon that takes over a mount from an
@@ -104,9 +106,11 @@ impl MountRequest {
                 has_32_bit_inodes: false,
                 has_gfid_directory: false,
                 direct_io: false,
+                lists_attributes: true,
                 inodes_max: 64 << 10,
             },
             overrides: Overrides::default(),
+            defers_connect: false,
             is_dry,
             cache_bytes: 128 << 20,
             background_requests: 64,
@@ -151,6 +155,7 @@ impl MountRequest {
             Setting::CacheBytes(bytes) => self.cache_bytes = bytes,
             Setting::Capabilities(is_on) => self.options.has_capabilities = is_on,
             Setting::CongestionThreshold(count) => self.congestion_threshold = Some(count),
+            Setting::DeferConnect => self.defers_connect = true,
             Setting::DirectIo(is_on) => self.options.direct_io = is_on,
             Setting::EntryTimeout(time) => self.options.entry_timeout = time,
             Setting::GfidDirectory => self.options.has_gfid_directory = true,
@@ -162,6 +167,7 @@ impl MountRequest {
             Setting::NegativeTimeout(time) => self.options.negative_timeout = time,
             Setting::OomScore(score) => self.oom_score = Some(score),
             Setting::Port(port) => self.port = port,
+            Setting::ReadDirPlus(is_on) => self.options.lists_attributes = is_on,
             Setting::SecureManagement(is_on) => self.secure_management = Some(is_on),
             Setting::SeLinux(is_on) => self.options.has_labels = is_on,
             Setting::ServerFamily(family) => self.family = Some(family),

@@ -35,9 +35,14 @@ pub type Failure = (u8, String);
 
 /// The entry point of `mount.glusterfs`, and of the daemon processes that it starts.
 pub fn mount(args: Vec<OsString>) -> ExitCode {
+    main(PROGRAM, &args, run)
+}
+
+/// Calls `run` with the arguments as text, and reports its failure under the name `program`.
+pub fn main(program: &str, args: &[OsString], run: fn(&[String]) -> Result<ExitCode, Failure>) -> ExitCode {
     let words: Vec<String> = args.iter().map(|word| word.to_string_lossy().into_owned()).collect();
     run(&words).unwrap_or_else(|(status, why)| {
-        eprintln!("{PROGRAM}: {why}");
+        eprintln!("{program}: {why}");
         ExitCode::from(status)
     })
 }

@@ -1,5 +1,6 @@
 //! The state of a client's translators, as a statedump and the `.meta` directory show it.
 
+use std::fs::File;
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
@@ -12,14 +13,6 @@ use crate::connections::BrickConnections;
 
 /// The directory in which upstream's programs write statedumps.
 const DIRECTORY: &str = "/var/run/gluster";
-
-/// Options of `cluster/disperse` that upstream lists with the state, and their defaults.
-const DISPERSE_OPTIONS: [(&str, &str); 4] = [
-    ("background-heals", "8"),
-    ("heal-wait-qlength", "128"),
-    ("read-policy", "gfid-hash"),
-    ("quorum-count", "0"),
-];
 
 /// Returns the state of each replica set, disperse set and brick connection among `translators`.
 pub fn states(
@@ -39,13 +32,7 @@ pub fn states(
                 fields: vec![("connected".to_owned(), connected)],
             });
         }
-        let mut state: TranslatorState = sets.swap_remove(sets.iter().position(|set| set.name == name)?);
-        if translator.kind == "cluster/disperse" {
-            let setting =
-                |(key, default): (&str, &str)| (key.into(), translator.get(key).unwrap_or(default).into());
-            state.fields.extend(DISPERSE_OPTIONS.map(setting));
-        }
-        Some(state)
+        Some(sets.swap_remove(sets.iter().position(|set| set.name == name)?))
     };
     translators.iter().filter_map(state_of).collect()
 }
@@ -54,20 +41,25 @@ pub fn states(
 pub fn write(pid: u32, states: &[TranslatorState]) {
     let now: Timestamp = Timestamp::now();
     let name: String = format!("glusterdump.{pid}.dump.{}", now.as_second());
-    if let Err(why) = create(&Path::new(DIRECTORY).join(name), &text(now, states)) {
+    if let Err(why) = create(&name).and_then(|mut file| file.write_all(text(now, states).as_bytes())) {
         tracing::warn!("cannot write a statedump to {DIRECTORY}: {why}");
     }
 }
 
-fn create(path: &Path, text: &str) -> io::Result<()> {
+/// Creates or empties the file `name` in the directory for dumps.
+pub fn create(name: &str) -> io::Result<File> {
     // A machine that is only a client has no such directory.
     std::fs::create_dir_all(DIRECTORY)?;
-    let mut options = std::fs::File::options();
-    options.write(true).create(true).truncate(true).mode(0o600).open(path)?.write_all(text.as_bytes())
+    File::options().write(true).create(true).truncate(true).mode(0o600).open(Path::new(DIRECTORY).join(name))
+}
+
+/// A time as statedumps show it.
+pub fn time_text(time: Timestamp) -> String {
+    time.strftime("%F %T.%6f +0000").to_string()
 }
 
 fn text(now: Timestamp, states: &[TranslatorState]) -> String {
-    let time = now.strftime("%F %T.%6f +0000");
+    let time: String = time_text(now);
     let mut text: String = format!("DUMP-START-TIME: {time}\n\n");
     for state in states {
         text += &format!("[{}]\n", state.section);

@@ -11,6 +11,7 @@ use std::time::Duration;
 use futures_executor::block_on;
 use gluster_client::{FileSystem, Inode, Spawner};
 use gluster_format::rpc::Caller;
+use gluster_format::{Gfid, ROOT};
 use mount_options::Mistake;
 use observe::condition;
 use signal_hook::consts::{SIGINT, SIGTERM, SIGUSR1};
@@ -58,15 +59,11 @@ pub fn serve(request: &MountRequest) -> Result<(), DaemonError> {
     let (server, root) = match store.session().map_err(DaemonError::Resume)? {
         Some(server) => (server, None),
         None => {
-            let root =
-                root(&volume, subdirectory).map_err(|cause| match connections.describe_disconnected() {
-                    bricks if bricks.is_empty() => DaemonError::Root(cause),
-                    bricks => DaemonError::RootWithBricksDown { cause, bricks },
-                })?;
+            let root: Gfid = root_or_deferred(request, &volume, subdirectory, &connections)?;
             (attach(request, volfile.is_read_only())?, Some(root))
         }
     };
-    let handler = Handler::new(&connections, volume, root, request.options, &server, &mut store);
+    let handler = Handler::new(&connections, volume, root, request, &server, &mut store);
     let (handler, store) = (Arc::new(handler.map_err(DaemonError::Supervisor)?), Arc::new(store));
     if store.is_successor {
         block_on(handler.take_over());
@@ -167,6 +164,32 @@ fn fetch_volfile(request: &MountRequest) -> Result<String, DaemonError> {
     Err(DaemonError::NoVolfileServer(failures))
 }
 
+/// The gfid of the mount's root. That of the volume's root is known without a brick, for `defer-connect`.
+fn root_or_deferred(
+    request: &MountRequest,
+    volume: &FileSystem,
+    subdirectory: &str,
+    connections: &BrickConnections,
+) -> Result<Gfid, DaemonError> {
+    let cause: RootError = match root(volume, subdirectory) {
+        Ok(inode) => return Ok(inode.gfid),
+        Err(cause) => cause,
+    };
+    let bricks: String = connections.describe_disconnected();
+    if bricks.is_empty() {
+        return Err(DaemonError::Root(cause));
+    }
+    let error: DaemonError = DaemonError::RootWithBricksDown { cause, bricks };
+    if !request.defers_connect
+        || connections.is_refused()
+        || !request.subdirectory.trim_matches('/').is_empty()
+    {
+        return Err(error);
+    }
+    tracing::warn!("requests will fail until enough bricks are connected: {error}");
+    Ok(ROOT)
+}
+
 /// Looks up the directory that becomes the mount's root.
 fn root(volume: &FileSystem, subdirectory: &str) -> Result<Arc<Inode>, RootError> {
     let caller = Caller::default();
@@ -184,7 +207,7 @@ fn handle_signals(mut signals: Signals, directory: &Path, store: &HandoverStore,
     for signal in signals.forever() {
         if signal == SIGUSR1 {
             // The supervisor's process ID is the one that lasts as long as the mount.
-            statedump::write(std::os::unix::process::parent_id(), &handler.translator_states());
+            statedump::write(std::os::unix::process::parent_id(), &handler.dumped_states());
             continue;
         }
         let directory = directory.canonicalize().unwrap_or_else(|_| directory.to_owned());

@@ -25,6 +25,8 @@ pub enum Setting {
     Capabilities(bool),
     /// `congestion-threshold=`: the number of background requests at which the kernel stops reading ahead.
     CongestionThreshold(u16),
+    /// `defer-connect`: mount even if the volume's root cannot be reached.
+    DeferConnect,
     /// `direct-io-mode=`: whether to bypass the page cache.
     DirectIo(bool),
     /// `entry-timeout=`: how long names are cached without a lease.
@@ -47,6 +49,8 @@ pub enum Setting {
     OomScore(i16),
     /// `server-port=`: the port of glusterd.
     Port(u16),
+    /// `use-readdirp=`: whether a listing also gives the kernel the attributes of its entries.
+    ReadDirPlus(bool),
     /// `secure-mgmt`: whether connections to glusterd use TLS.
     SecureManagement(bool),
     /// `selinux`: whether SELinux labels and file capabilities are enabled.

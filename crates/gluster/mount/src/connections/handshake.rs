@@ -59,7 +59,10 @@ impl BrickConnections {
             ]
             .map(|(key, value)| (key.as_bytes().to_vec(), value)),
         );
-        crate::identity::add_mount_id(&mut dict);
+        if self.volume_id.get().is_some() {
+            // Other connections of a mount's process, as for a migration, must not pass for the mount.
+            crate::identity::add_mount_id(&mut dict);
+        }
         // The translator's options name the brick, and in a trusted volfile carry the pool's user name and
         // password.
         for (key, value) in &link.translator.options {

@@ -15,10 +15,16 @@ use super::{Handler, Outcome, to_fuse_errno};
 use crate::meta;
 
 const NAME: &str = ".gfid";
+const ROOT_LINK: &str = ".gfid/root";
 
 fn attr() -> Attr {
     // A gfid bypasses the permissions of the directories above its inode, so only root may search.
     Attr { ino: meta::node(NAME), mode: libc::S_IFDIR | 0o700, nlink: 2, ..Attr::default() }
+}
+
+/// The kernel cannot have the root below itself, so the root's gfid names a symbolic link to it.
+fn root_link() -> Attr {
+    Attr { ino: meta::node(ROOT_LINK), mode: libc::S_IFLNK | 0o777, nlink: 1, size: 2, ..Attr::default() }
 }
 
 impl Handler {
@@ -28,7 +34,7 @@ impl Handler {
             && match request.operation {
                 Operation::Lookup(name) if request.node == ROOT_ID => name == NAME,
                 Operation::BatchForget(_) => false,
-                _ => request.node == meta::node(NAME),
+                _ => [NAME, ROOT_LINK].map(meta::node).contains(&request.node),
             }
     }
 
@@ -39,6 +45,15 @@ impl Handler {
                 Ok(Answer::Entry(EntryOut::found(attr(), 0, Duration::ZERO)))
             }
             Operation::Lookup(name) => self.look_up_gfid(request, name).await,
+            Operation::Readlink => Ok(Answer::Bytes(b"..".to_vec())),
+            Operation::Getattr(_) if request.node == root_link().ino => {
+                Ok(Answer::Attr(AttrOut::new(root_link(), Duration::ZERO)))
+            }
+            Operation::Getxattr(..) if request.node == root_link().ino => {
+                let volume: Arc<FileSystem> = Arc::clone(&*self.volume().await);
+                let root: Arc<Inode> = self.inode(&volume, ROOT_ID).await?;
+                self.xattr(&self.caller(request), &volume, &root, request.operation).await
+            }
             Operation::Getattr(_) => Ok(Answer::Attr(AttrOut::new(attr(), Duration::ZERO))),
             Operation::Statx(_) => Err(Errno::NOSYS),
             Operation::Getxattr(..) => Err(Errno::NODATA),
@@ -54,9 +69,8 @@ impl Handler {
             errno => errno,
         };
         let inode: Arc<Inode> = volume.resolve(gfid.into_bytes()).await.map_err(absent)?;
-        // The kernel cannot have the root below itself.
         if self.nodes.find(&inode.gfid) == Some(ROOT_ID) {
-            return Err(Errno::LOOP);
+            return Ok(Answer::Entry(EntryOut::found(root_link(), 0, Duration::ZERO)));
         }
         let found: Iatt = volume.attributes(&self.caller(request), &inode).await.map_err(absent)?;
         Ok(Answer::Entry(self.entry(inode, &found)))

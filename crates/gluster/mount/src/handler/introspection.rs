@@ -1,95 +1,159 @@
-//! Requests for the `.meta` directory, and the state for statedumps. No brick is called.
+//! Describes the mount for statedumps and for the `.meta` directory.
 
-use std::ffi::OsStr;
-use std::time::Duration;
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Mutex;
+use std::time::{Duration, Instant};
 
-use fuse::abi::{Attr, AttrOut, EntryOut, FOPEN_DIRECT_IO, OpenOut, ROOT_ID, ReadIn, StatfsOut};
-use fuse::{Answer, Directory, Entry, Errno, Operation, Request};
+use fuse::abi::ROOT_ID;
 use gluster_client::TranslatorState;
 use gluster_format::volfile::Volume as Translator;
+use serde_json::{Value, json};
+use tracing::level_filters::LevelFilter;
+use uuid::Uuid;
 
-use super::{Handler, Outcome};
-use crate::meta::{self, Content, Tree};
+use super::Handler;
+use super::locks::BlockedRequest;
+use crate::meta::Tree;
+use crate::options::MountRequest;
 use crate::statedump;
 use crate::sync::locked;
 
+/// How many graphs `.meta` shows, the current one included.
+const GRAPHS_MAX: usize = 4;
+
+/// What the handler keeps only to describe the mount.
+pub(super) struct Introspection {
+    mount_point: String,
+    log_level: LevelFilter,
+    started: Instant,
+    /// The number and the translators of the latest graphs. The last is the current one.
+    graphs: Mutex<VecDeque<(u64, Vec<Translator>)>>,
+}
+
+impl Introspection {
+    pub fn new(request: &MountRequest) -> Self {
+        let mount_point: String = request.directory.display().to_string();
+        Self { mount_point, log_level: request.log_level, started: Instant::now(), graphs: Mutex::default() }
+    }
+
+    /// How long this process has served the mount.
+    pub fn age(&self) -> Duration {
+        self.started.elapsed()
+    }
+
+    /// The current volfile, with the mount's overrides.
+    pub fn volfile(&self) -> String {
+        locked(&self.graphs)
+            .back()
+            .iter()
+            .flat_map(|(_, translators)| translators)
+            .map(ToString::to_string)
+            .collect()
+    }
+
+    /// The name of the current graph's top translator, which is usually the volume's.
+    pub fn top_name(&self) -> String {
+        let graphs = locked(&self.graphs);
+        graphs
+            .back()
+            .and_then(|(_, translators)| translators.last())
+            .map(|top| top.name.clone())
+            .unwrap_or_default()
+    }
+
+    /// The log level as upstream's `gf_loglevel_t`.
+    fn log_level_number(&self) -> u8 {
+        match self.log_level {
+            LevelFilter::OFF => 0,
+            LevelFilter::ERROR => 4,
+            LevelFilter::WARN => 5,
+            LevelFilter::INFO => 7,
+            LevelFilter::DEBUG => 8,
+            _ => 9,
+        }
+    }
+}
+
 impl Handler {
-    /// Records the translators of the volfile that the mount serves.
+    /// Records the translators of the volfile that the mount serves from now on.
     pub fn set_translators(&self, translators: &[Translator]) {
-        *locked(&self.translators) = translators.to_vec();
+        let graphs: &mut VecDeque<(u64, Vec<Translator>)> = &mut locked(&self.introspection.graphs);
+        graphs.push_back((graphs.back().map_or(0, |(number, _)| number + 1), translators.to_vec()));
+        graphs.drain(..graphs.len().saturating_sub(GRAPHS_MAX));
     }
 
-    /// The current state of the mount's translators.
-    pub fn translator_states(&self) -> Vec<TranslatorState> {
-        let states = |volume| statedump::states(&locked(&self.translators), volume, &self.connections);
-        self.connections.volume().as_deref().map(states).unwrap_or_default()
+    /// The sections of a statedump.
+    pub fn dumped_states(&self) -> Vec<TranslatorState> {
+        let mut states: Vec<TranslatorState> = self.translator_states();
+        states.extend([self.fuse_state(), self.inode_table_state()]);
+        let blocked: Vec<BlockedRequest> = locked(&self.waiters).blocked();
+        states.extend(blocked.iter().zip(1..).flat_map(|(request, number)| self.call_stack(request, number)));
+        states
     }
 
-    /// Answers a request whose node is in [`meta::NODES`].
-    pub(super) fn answer_meta(&self, request: &Request<'_>) -> Outcome {
+    /// A snapshot of `.meta`.
+    pub(super) fn meta_tree(&self) -> Tree {
         let states: Vec<TranslatorState> = self.translator_states();
-        let tree: Tree = Tree::new(&locked(&self.translators), &states);
-        match (request.operation, tree.content(request.node)) {
-            (Operation::Release(_) | Operation::Releasedir(_) | Operation::Flush(_), _) => Ok(Answer::Done),
-            (_, None) => Err(Errno::NOENT),
-            (Operation::Lookup(name), _) => {
-                let (_, node, content) =
-                    tree.entries(request.node).find(|(other, ..)| name == *other).ok_or(Errno::NOENT)?;
-                Ok(entry(node, content))
-            }
-            (Operation::Getattr(_), Some(content)) => {
-                Ok(Answer::Attr(AttrOut::new(attr(request.node, content), Duration::ZERO)))
-            }
-            (Operation::Readlink, Some(Content::Link(target))) => Ok(Answer::Bytes(target.clone().into())),
-            (Operation::Open(open), _) if open.flags as i32 & libc::O_ACCMODE == libc::O_RDONLY => {
-                Ok(Answer::Opened(OpenOut { open_flags: FOPEN_DIRECT_IO, ..OpenOut::default() }))
-            }
-            (Operation::Opendir(_), _) => Ok(Answer::Opened(OpenOut::default())),
-            (Operation::Read(read), Some(Content::File(text))) => {
-                Ok(Answer::Bytes(text.bytes().skip(read.offset as usize).take(read.size as usize).collect()))
-            }
-            (Operation::Readdir(read), _) => Ok(list(&tree, request.node, read, false)),
-            (Operation::Readdirplus(read), _) => Ok(list(&tree, request.node, read, true)),
-            (Operation::Statfs, _) => Ok(Answer::Statfs(StatfsOut::default())),
-            (Operation::Getxattr(..), _) => Err(Errno::NODATA),
-            (Operation::Listxattr(_), _) => Err(Errno::OPNOTSUPP),
-            // ENOSYS turns an operation off for the whole mount, so it suits only those that the mount lacks.
-            (Operation::Statx(_) | Operation::Poll(_), _) => Err(Errno::NOSYS),
-            _ => Err(Errno::PERM),
-        }
+        let mut tree: Tree = Tree::new(locked(&self.introspection.graphs).make_contiguous(), &states);
+        tree.add_root(&self.introspection.mount_point, &self.fuse_state());
+        tree.add_file("logging/loglevel", &self.introspection.log_level_number().to_string());
+        // The supervisor has the arguments that the user gave.
+        let words: Vec<u8> = std::fs::read(format!("/proc/{}/cmdline", std::os::unix::process::parent_id()))
+            .unwrap_or_default();
+        let line: String = String::from_utf8_lossy(&words).trim_end_matches('\0').replace('\0', " ");
+        tree.add_file("cmdline", &format!("{:#}", json!({ "Cmdlinestr": line })));
+        let frame = |request: &BlockedRequest| json!({ "Unique": request.number, "Type": "LK", "UID": request.uid, "Creation_time": request.since.to_string() });
+        let stacks: Vec<Value> = locked(&self.waiters).blocked().iter().map(frame).collect();
+        tree.add_file("frames", &format!("{:#}", json!({ "Call_Count": stacks.len(), "Stack": stacks })));
+        tree
     }
-}
 
-/// The answer to a lookup of `.meta` in the root. It replaces only a failure, so that a real file of that name
-/// stays accessible.
-pub(super) fn meta_directory(request: &Request<'_>) -> Option<Answer> {
-    let is_meant: bool =
-        request.node == ROOT_ID && matches!(request.operation, Operation::Lookup(name) if name == meta::NAME);
-    is_meant.then(|| entry(meta::node(meta::NAME), &Content::Directory))
-}
-
-fn entry(node: u64, content: &Content) -> Answer {
-    Answer::Entry(EntryOut::found(attr(node, content), 0, Duration::ZERO))
-}
-
-fn attr(node: u64, content: &Content) -> Attr {
-    let (mode, size): (u32, usize) = match content {
-        Content::Directory => (libc::S_IFDIR | 0o555, 0),
-        Content::File(text) => (libc::S_IFREG | 0o444, text.len()),
-        Content::Link(target) => (libc::S_IFLNK | 0o777, target.len()),
-    };
-    Attr { ino: node, size: size as u64, mode, nlink: 1, ..Attr::default() }
-}
-
-fn list(tree: &Tree, directory: u64, read: &ReadIn, is_plus: bool) -> Answer {
-    let mut out: Directory = Directory::new(read.size);
-    for ((name, ino, content), next_offset) in tree.entries(directory).zip(1..).skip(read.offset as usize) {
-        // A `DT_*` value is the file type of the mode.
-        let entry: Entry<'_> =
-            Entry { ino, next_offset, kind: attr(ino, content).mode >> 12, name: OsStr::new(name) };
-        if !(if is_plus { out.push_plus(&EntryOut::default(), &entry) } else { out.push(&entry) }) {
-            break;
-        }
+    fn translator_states(&self) -> Vec<TranslatorState> {
+        let (Some(volume), graphs) = (self.connections.volume(), locked(&self.introspection.graphs)) else {
+            return Vec::new();
+        };
+        let translators: &[Translator] = graphs.back().map_or(&[], |(_, translators)| translators);
+        let mut states: Vec<TranslatorState> = statedump::states(translators, &volume, &self.connections);
+        states.extend(self.current.try_read().and_then(|top| top.sharding_state()));
+        states
     }
-    Answer::Bytes(out.into_bytes())
+
+    fn fuse_state(&self) -> TranslatorState {
+        let mut state: TranslatorState = TranslatorState::new("xlator.mount.fuse", "priv");
+        state.add("mount_point", &self.introspection.mount_point);
+        state.add("direct_io_mode", u8::from(self.options.direct_io));
+        state.add("entry_timeout", format!("{:.6}", self.options.entry_timeout.as_secs_f64()));
+        state.add("attribute_timeout", format!("{:.6}", self.options.attribute_timeout.as_secs_f64()));
+        state.add("use_readdirp", u8::from(self.options.lists_attributes));
+        state
+    }
+
+    /// An inode is active if the mount needs it itself: the root, an open file or directory, or a cached shard.
+    /// All others are kept only for the kernel's cache.
+    fn inode_table_state(&self) -> TranslatorState {
+        let in_use: BTreeSet<u64> =
+            [vec![ROOT_ID], self.files.nodes(), self.directories.nodes()].concat().into_iter().collect();
+        let internal: usize = self.current.try_read().map_or(0, |top| top.internal_inodes());
+        let mut state: TranslatorState = TranslatorState::new("xlator.mount.fuse", "itable");
+        state.add("xlator.mount.fuse.itable.lru_limit", self.options.inodes_max);
+        state.add("xlator.mount.fuse.itable.active_size", in_use.len() + internal);
+        state.add("xlator.mount.fuse.itable.lru_size", self.nodes.count().saturating_sub(in_use.len()));
+        state
+    }
+
+    /// A blocked request as a stack of one frame.
+    fn call_stack(&self, request: &BlockedRequest, number: u64) -> [TranslatorState; 2] {
+        let time: String = statedump::time_text(request.since);
+        let mut stack: TranslatorState = TranslatorState::new("global.callpool.stack", &number.to_string());
+        stack.add("callstack-creation-time", &time);
+        stack.add("uid", request.uid);
+        stack.add("pid", request.pid);
+        stack.add("unique", request.number);
+        stack.add("op", "LK");
+        let mut frame: TranslatorState = TranslatorState::new(&stack.section, "frame.1");
+        frame.add("frame-creation-time", &time);
+        frame.add("translator", "fuse");
+        frame.add("gfid", Uuid::from_bytes(self.nodes.gfid(request.node).unwrap_or_default()));
+        [stack, frame]
+    }
 }

@@ -10,6 +10,7 @@ use fuse::{Answer, Errno, Request, Unique};
 use futures_channel::oneshot;
 use gluster_format::fop::{LockCommand, LockKind, LockRange};
 use gluster_format::rpc::Caller;
+use jiff::Timestamp;
 use rustc_hash::{FxHashMap, FxHashSet};
 use supervisor::{Slot, Table};
 
@@ -19,28 +20,45 @@ use crate::sync::locked;
 /// The number of unmatched INTERRUPTs to remember, in case their request is about to block.
 const EARLY_INTERRUPTS_MAX: usize = 4096;
 
+/// A SETLKW request that waits for a lock.
+#[derive(Clone, Copy)]
+pub(super) struct BlockedRequest {
+    pub number: u64,
+    pub node: u64,
+    pub uid: u32,
+    pub pid: i32,
+    pub since: Timestamp,
+}
+
 /// The SETLKW requests that are blocked, by request number.
 #[derive(Default)]
 pub(super) struct Waiters {
     /// One sender for each blocked SETLKW request, by request number. Dropping the sender interrupts that
     /// request.
-    waiting: FxHashMap<u64, oneshot::Sender<()>>,
+    waiting: FxHashMap<u64, (BlockedRequest, oneshot::Sender<()>)>,
     /// The SETLKW requests whose FUSE INTERRUPT arrived while they were still trying to lock without
     /// blocking.
     early: VecDeque<u64>,
 }
 
 impl Waiters {
-    fn add(&mut self, request: Unique) -> oneshot::Receiver<()> {
+    fn add(&mut self, request: BlockedRequest) -> oneshot::Receiver<()> {
         let (sender, receiver) = oneshot::channel();
-        if !self.early.contains(&request.number()) {
-            self.waiting.insert(request.number(), sender);
+        if !self.early.contains(&request.number) {
+            self.waiting.insert(request.number, (request, sender));
         }
         receiver
     }
 
     pub fn count(&self) -> usize {
         self.waiting.len()
+    }
+
+    /// The blocked requests, oldest first.
+    pub fn blocked(&self) -> Vec<BlockedRequest> {
+        let mut all: Vec<BlockedRequest> = self.waiting.values().map(|(request, _)| *request).collect();
+        all.sort_unstable_by_key(|request| request.since);
+        all
     }
 
     pub fn interrupt(&mut self, request: Unique) {
@@ -168,7 +186,10 @@ impl Handler {
             let unlock = LkIn { lk: FileLock { kind: libc::F_UNLCK as u32, ..args.lk }, ..*args };
             self.lock(&caller, node, &unlock, LockCommand::Set).await?;
         }
-        let interrupt = locked(&self.waiters).add(unique);
+        let (number, since): (u64, Timestamp) = (unique.number(), Timestamp::now());
+        let blocked: BlockedRequest =
+            BlockedRequest { number, node, uid: caller.uid, pid: caller.pid, since };
+        let interrupt = locked(&self.waiters).add(blocked);
         let outcome = file.volume.wait_for_lock(&caller, &file.handle, &range, interrupt).await;
         locked(&self.waiters).waiting.remove(&unique.number());
         outcome.map_err(to_fuse_errno)?;

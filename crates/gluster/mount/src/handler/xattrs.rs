@@ -102,7 +102,7 @@ impl Handler {
 
 /// Builds a GETXATTR or LISTXATTR reply: the length if `size` is 0, the value if it fits, and otherwise
 /// ERANGE.
-fn sized(value: Vec<u8>, size: u32) -> Outcome {
+pub(super) fn sized(value: Vec<u8>, size: u32) -> Outcome {
     match size {
         0 => Ok(Answer::XattrSize(value.len() as u32)),
         size if value.len() > size as usize => Err(Errno::RANGE),

@@ -52,12 +52,12 @@ fn init_options(request: &MountRequest) -> InitOptions {
     let privileges =
         if options.has_capabilities { InitFlags::default() } else { InitFlags::HANDLE_KILLPRIV_V2 };
     let acl = if options.has_acl { InitFlags::POSIX_ACL } else { InitFlags::default() };
+    let listing = if options.lists_attributes { InitFlags::DO_READDIRPLUS } else { InitFlags::default() };
     let flags = [
         InitFlags::ASYNC_READ,
         InitFlags::ASYNC_DIO,
         InitFlags::AUTO_INVAL_DATA,
         InitFlags::PARALLEL_DIROPS,
-        InitFlags::DO_READDIRPLUS,
         InitFlags::HAS_EXPIRE_ONLY,
         InitFlags::CACHE_SYMLINKS,
         InitFlags::POSIX_LOCKS,
@@ -67,6 +67,7 @@ fn init_options(request: &MountRequest) -> InitOptions {
         InitFlags::HAS_IOCTL_DIR,
         InitFlags::DIRECT_IO_ALLOW_MMAP,
         acl,
+        listing,
         privileges,
     ];
     InitOptions {

@@ -132,6 +132,17 @@ pub static TABLE: Table<Setting> = Table::new(&[
     Row::implemented("selinux[=yes|no]", "Enable SELinux labels and file capabilities", |value| {
         own(Setting::SeLinux(switch(value)?))
     }),
+    Row::implemented(
+        "defer-connect",
+        "Mount without enough bricks; requests fail until they connect",
+        |_| own(Setting::DeferConnect),
+    ),
+    // Release 0.1.0 accepted any value.
+    Row::implemented(
+        "use-readdirp=yes|no",
+        "Give the kernel attributes with a listing (default yes)",
+        |value| own(Setting::ReadDirPlus(boolean(value) != Some(false))),
+    ),
     Row::implemented("enable-ino32", "Show 32-bit inode numbers, which are not unique", |_| {
         own(Setting::Ino32)
     }),
@@ -174,7 +185,6 @@ pub static TABLE: Table<Setting> = Table::new(&[
     Row::no_effect("process-name=NAME", "it only labels the process"),
     Row::no_effect("reader-thread-count=NUMBER", THREADS),
     Row::no_effect("resolve-gids", "it lifts a limit of 32 groups that this client does not have"),
-    Row::no_effect("use-readdirp=yes|no", "it only chooses how the same names and attributes are fetched"),
     Row::no_effect("volfile-check", "the volfile always comes from a server or from the named file"),
     Row::no_effect("volume-id=NAME", "the source names the volume, and wins in the original too"),
     Row::unsupported("dump-fuse=FILE", Degraded, "FUSE traffic cannot be recorded"),

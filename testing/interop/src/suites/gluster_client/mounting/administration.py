@@ -31,7 +31,30 @@ def introspection():
     dumps = lambda: [Path(file).read_text() for file in glob.glob(f'/var/run/gluster/glusterdump.{pid}.dump.*')]
     until(lambda: any('DUMP-END-TIME' in text for text in dumps()))
     assert '[xlator.protocol.client.v-client-0.priv]\nconnected=1\n' in dumps()[0], dumps()
+    assert 'itable.active_size=1\n' in dumps()[0] and 'use_readdirp=1\n' in dumps()[0], dumps()
+    assert (place / '.meta/root/options/mountpoint').read_text() == f'{place}\n'
     (place / 'still-mounted').touch()
+
+def misplaced_files(place, real):
+    """Renames files of another user away from their subvolume, and has each migrated."""
+    directory, owner = place / 'moved', (36, 36)
+    directory.mkdir()
+    is_home = lambda file: os.getxattr(directory, f'dht.file.hashed-subvol.{file.name}') in os.getxattr(file, 'glusterfs.pathinfo')
+    misplaced = []
+    for number in range(64):
+        (directory / 'new').write_text('contents')
+        os.chown(directory / 'new', *owner)
+        file = (directory / 'new').rename(directory / f'file{number}')
+        if not is_home(file): misplaced.append(file)
+        if len(misplaced) == 2: break
+    assert len(misplaced) == 2
+    for file in misplaced:
+        with open(file, 'a') as kept_open:
+            os.setxattr(file, 'trusted.distribute.migrate-data', b'force')
+            kept_open.write(' and more')
+        assert is_home(file) and (real / 'moved' / file.name).read_text() == 'contents and more'
+        assert (file.stat().st_uid, file.stat().st_gid) == owner
+        assert error(os.setxattr, file, 'trusted.distribute.migrate-data', b'force') == errno.EEXIST
 
 def virtual_xattrs():
     place, real = mount('a', 'aux-gfid-mount'), mount_real('real')
@@ -55,7 +78,12 @@ def virtual_xattrs():
         assert by_gfid.read_text() == name
     assert 'Permission denied' in refused(f'setpriv --reuid 1234 cat {by_gfid}')[1]
     assert error(os.stat, place / '.gfid/nonsense') == errno.ENOENT
-    assert error(os.setxattr, place, 'trusted.io-stats-dump', b'file') == errno.EOPNOTSUPP
+    root = place / '.gfid/00000000-0000-0000-0000-000000000001'
+    assert os.listdir(root) == ['dir'] and os.getxattr(root, 'glusterfs.gfid.string', follow_symlinks=False).endswith(b'01')
+    os.setxattr(place, 'trusted.io-stats-dump', b'counted')
+    assert 'BytesWritten : 40\n' in Path('/var/run/gluster/counted.v').read_text()
+    assert error(os.setxattr, place, 'trusted.io-stats-dump', b'../file') == errno.EINVAL
+    misplaced_files(place, real)
     os.setxattr(place / 'dir', 'distribute.fix.layout', b'yes')
     assert error(os.setxattr, place / 'dir' / names[0], 'distribute.fix.layout', b'yes') == errno.ENOTDIR
     assert sorted(os.listdir(real / 'dir')) == names
