@@ -64,16 +64,17 @@ fn check(servers: Implementation, name: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Runs the comparison cases on sharded volumes.
+/// Compares a sharded volume with GlusterFS's unsharded one, because sharding must not show. GlusterFS's sharded
+/// volume is no reference: it loses an unlinked open file, lacks SEEK_HOLE, and hangs in a write at offset 2^62.
 fn posix_cases(servers: Implementation) -> anyhow::Result<()> {
     let options: &[(&str, &str, &str)] = &[("features/shard", "shard-block-size", "4MB")];
     let volumes: Volumes = Volumes::new(
         Volume::start_with(&[servers; 2], Setup { options, is_bare: true, ..ours() })?,
-        Volume::start_with(&[GlusterFs; 2], Setup { options, is_bare: true, ..Setup::default() })?,
+        Volume::start_with(&[GlusterFs; 2], Setup { is_bare: true, ..Setup::default() })?,
     );
     let compare =
         |(name, script): &(&str, &str)| volumes.compare(name, script).context(name.to_string()).err();
-    // GlusterFS cannot delete a sharded file that has filled its bricks, so no case can follow `fallocate`.
+    // `fallocate` fills the bricks with shards, which are deleted in the background.
     let mut scripts: Vec<(&str, &str)> = cases::SCRIPTS.to_vec();
     scripts.sort_by_key(|(name, _)| *name == "fallocate");
     let failures: Vec<String> = scripts.iter().filter_map(compare).map(|why| format!("{why:#}")).collect();
