@@ -19,6 +19,7 @@ mod handover;
 mod health;
 mod identity;
 mod kernel_cache;
+mod local_bricks;
 mod management;
 mod meta;
 mod nodes;

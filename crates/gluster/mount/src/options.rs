@@ -40,6 +40,8 @@ pub struct MountRequest {
     pub source: String,
     /// The volfile servers, tried in order. Empty if the source is a volfile's path.
     pub servers: Vec<String>,
+    /// The volfile to read in place of a source that contains its bricks.
+    pub volfile: Option<PathBuf>,
     /// The volfile servers' TCP port.
     pub port: u16,
     /// The address family to try first.
@@ -87,6 +89,7 @@ impl MountRequest {
         let mut request = Self {
             source: source.to_owned(),
             servers: servers.into_iter().map(str::to_owned).collect(),
+            volfile: None,
             port: PORT,
             family: None,
             secure_management: None,

@@ -17,6 +17,7 @@ use supervisor::mount::{
 use supervisor::supervise_forwarding;
 
 use crate::handler::UPGRADE;
+use crate::local_bricks::LocalBricks;
 use crate::options::{MountRequest, command_line};
 use crate::worker;
 
@@ -29,6 +30,9 @@ const DAEMON: &str = "--daemon";
 /// The first command-line argument with which `mount.glusterfs` runs as the worker, the process that serves
 /// FUSE requests. The second argument is the directory against which relative paths are resolved.
 const WORKER: &str = "--worker";
+
+/// The worker's third argument, if the fourth is a volfile to read in place of the source.
+const INSTEAD: &str = "--volfile-instead";
 
 /// A failure to mount: the exit status for mount(8), and the message.
 pub type Failure = (u8, String);
@@ -58,7 +62,12 @@ fn run(words: &[String]) -> Result<ExitCode, Failure> {
         Some((DAEMON, rest)) => return run_supervisor(&read(rest, &here)?, &here, rest),
         Some((WORKER, [base, rest @ ..])) => {
             capabilities::restrict(capabilities::Daemon::GlusterMount);
-            let request = read(rest, Path::new(base))?;
+            let request: MountRequest = match rest {
+                [flag, volfile, rest @ ..] if flag == INSTEAD => {
+                    MountRequest { volfile: Some(volfile.into()), ..read(rest, Path::new(base))? }
+                }
+                _ => read(rest, Path::new(base))?,
+            };
             start_log(&request);
             if let Some(is_on) = request.secure_management {
                 let _ = crate::tcp::SECURE_MANAGEMENT.set(is_on);
@@ -87,6 +96,13 @@ fn run(words: &[String]) -> Result<ExitCode, Failure> {
 pub fn run_supervisor(request: &MountRequest, base: &Path, words: &[String]) -> Result<ExitCode, Failure> {
     // Lowering the score needs a capability that the daemon does not keep. Workers inherit it.
     let scored = request.oom_score.map(|score| std::fs::write("/proc/self/oom_score_adj", score.to_string()));
+    // The bricks need capabilities of their own, too.
+    let bricks: Option<LocalBricks> = match request.servers.is_empty() {
+        true => LocalBricks::start(Path::new(&request.source), &log_file(request))
+            .inspect_err(|why| notify_helper(&why.to_string()))
+            .map_err(|why| (FAILED, why.to_string()))?,
+        false => None,
+    };
     capabilities::restrict(capabilities::Daemon::GlusterMount);
     start_log(request);
     if let Some(Err(why)) = scored {
@@ -96,6 +112,7 @@ pub fn run_supervisor(request: &MountRequest, base: &Path, words: &[String]) -> 
     // The working directory would keep its file system busy.
     std::env::set_current_dir("/").map_err(start_failure)?;
     let mut arguments = vec![PROGRAM.into(), WORKER.into(), base.into()];
+    arguments.extend(bricks.iter().flat_map(|bricks| [INSTEAD.into(), bricks.client_volfile().into()]));
     arguments.extend(words.iter().map(OsString::from));
     Ok(exit_code(supervise_forwarding(&program, &arguments, &[Signal::USR1], &|_| {
         supervisor::StuckPolicy::Restart
@@ -164,14 +181,14 @@ fn is_mounted(directory: &Path) -> bool {
     mounts.iter().any(|mount| Path::new(&mount.point) == directory && mount.kind == "fuse.glusterfs")
 }
 
-/// Upstream's default log file for a mount point: `/srv/www` logs to `/var/log/glusterfs/srv-www.log`.
-fn log_file(directory: &Path) -> PathBuf {
-    let name = directory.to_string_lossy().trim_matches('/').replace('/', "-");
-    Path::new("/var/log/glusterfs").join(format!("{name}.log"))
+/// The mount's log file. By default, as with upstream, `/srv/www` logs to `/var/log/glusterfs/srv-www.log`.
+fn log_file(request: &MountRequest) -> PathBuf {
+    let name = request.directory.to_string_lossy().trim_matches('/').replace('/', "-");
+    request.log_file.clone().unwrap_or_else(|| Path::new("/var/log/glusterfs").join(format!("{name}.log")))
 }
 
 fn start_log(request: &MountRequest) {
-    let path = request.log_file.clone().unwrap_or_else(|| log_file(&request.directory));
+    let path = log_file(request);
     let log = logging::Log::new(PROGRAM).instance(request.directory.display());
     // A volume is mounted even if its log cannot be opened.
     let _ = log.file(Some(&path)).level(request.log_level).start();

@@ -150,7 +150,8 @@ fn connect<'a>(
 /// Fetches the volfile from the first server that provides it, or reads it from the source path.
 fn fetch_volfile(request: &MountRequest) -> Result<String, DaemonError> {
     if request.servers.is_empty() {
-        return volfile::load(Path::new(&request.source)).map_err(DaemonError::SourceVolfile);
+        let path: &Path = request.volfile.as_deref().unwrap_or(Path::new(&request.source));
+        return volfile::load(path).map_err(DaemonError::SourceVolfile);
     }
     let mut failures: Vec<(String, io::Error)> = Vec::new();
     for server in &request.servers {

@@ -34,6 +34,7 @@ pub const SCENARIOS: &[Scenario<GlusterContext>] = &[
     scenario("mount-introspection", false, |_| check(Lockstep, "introspection")),
     scenario("mount-virtual-xattrs", true, |_| check(Lockstep, "virtual_xattrs")),
     scenario("mount-virtual-xattrs-on-theirs", false, |_| check(GlusterFs, "virtual_xattrs")),
+    scenario("mount-local-bricks", false, |_| check(Lockstep, "local_bricks")),
     scenario("mount-directories-healed", false, |_| directories_healed(GlusterFs)),
     scenario("mount-directories-healed-on-ours", false, |_| directories_healed(Lockstep)),
     scenario("mount-keeps-its-volume", false, |_| volume_made_again()),
