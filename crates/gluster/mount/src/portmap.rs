@@ -3,8 +3,8 @@
 use std::io;
 use std::sync::{Mutex, OnceLock};
 
-use gluster_format::handshake::{PortByBrick, PortByBrickReply};
-use gluster_format::program::{PORTMAP, Portmap};
+use gluster_format::handshake::{DumpReply, PortByBrick, PortByBrickReply};
+use gluster_format::program::{DUMP, FOP, PORTMAP, Portmap};
 use gluster_format::xdr::{Reader, Xdr};
 use gluster_rpc::client::{call, protocol_error};
 use mount_options::glusterfs::Family;
@@ -39,13 +39,27 @@ pub fn brick_port(host: &str, path: &str, family: Option<Family>) -> io::Result<
     queried
 }
 
+/// Whether a brick listens on `glusterd`'s port, as one that was started by hand may.
+fn is_brick(host: &str, family: Option<Family>) -> bool {
+    // The argument is a `gfs_id`, which the reply echoes.
+    let ask = |mut stream| call(&mut stream, 1, (DUMP.0, DUMP.1, 1), &[0; 8]);
+    connect_glusterd(host, PORT, family).and_then(ask).is_ok_and(|answer| {
+        DumpReply::read(&mut Reader::new(&answer))
+            .is_ok_and(|reply| reply.programs.iter().any(|program| program.number == u64::from(FOP.0)))
+    })
+}
+
 fn ask_port_map(host: &str, path: &str, family: Option<Family>) -> io::Result<u16> {
     let mut stream = connect_glusterd(host, PORT, family)?;
     let mut arguments = Vec::new();
     PortByBrick { brick: path.as_bytes().into() }.write(&mut arguments);
     let procedure = (PORTMAP.0, PORTMAP.1, Portmap::PortByBrick as u32);
-    let answer =
-        with_tls_advice(&mut stream, MANAGEMENT_TLS_ADVICE, |stream| call(stream, 1, procedure, &arguments))?;
+    let answer: Vec<u8> = match with_tls_advice(&mut stream, MANAGEMENT_TLS_ADVICE, |stream| {
+        call(stream, 1, procedure, &arguments)
+    }) {
+        Err(why) if why.kind() == io::ErrorKind::InvalidData && is_brick(host, family) => return Ok(PORT),
+        answer => answer?,
+    };
     let reply = PortByBrickReply::read(&mut Reader::new(&answer)).map_err(protocol_error)?;
     let port = u16::try_from(reply.port).ok().filter(|port| reply.result >= 0 && *port != 0);
     port.ok_or_else(|| {

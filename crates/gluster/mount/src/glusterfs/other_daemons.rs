@@ -18,6 +18,9 @@ const PASSED: [&str; 3] = ["volfile", "log-file", "xlator-option"];
 /// The options that have a meaning here.
 const USED: [&str; 4] = ["no-daemon", "pid-file", "process-name", "read-only"];
 
+/// The options that need no effect here, because they limit caches in the kernel that only a mount has.
+const CACHE_LIMITS: [&str; 3] = ["attribute-timeout", "entry-timeout", "negative-timeout"];
+
 /// Starts the daemon that the volfile describes.
 ///
 /// # Errors
@@ -33,7 +36,8 @@ pub fn start(matches: &ArgMatches) -> Result<ExitCode, String> {
         _ => return Err("a mount point is missing".to_owned()),
     };
     let mut given = matches.ids().map(clap::Id::as_str);
-    let unused: Option<&str> = given.find(|id| !PASSED.contains(id) && !USED.contains(id));
+    let unused: Option<&str> =
+        given.find(|id| !PASSED.contains(id) && !USED.contains(id) && !CACHE_LIMITS.contains(id));
     if let Some(name) = unused.or(matches.get_flag("read-only").then_some("read-only")) {
         return Err(format!("--{name} applies only to a mount"));
     }
