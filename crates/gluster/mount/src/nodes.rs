@@ -99,6 +99,11 @@ impl Nodes {
         all.objects.insert(ROOT_ID, (all.records.insert([ROOT_ID, high, low, 1]), None));
     }
 
+    /// Whether `gfid` is the mount's root, which may be a subdirectory of the volume.
+    pub fn is_root(&self, gfid: &Gfid) -> bool {
+        locked(&self.all).gfid(ROOT_ID) == Some(*gfid)
+    }
+
     /// Registers an inode and increments its lookup count. Returns its node ID.
     pub fn register(&self, inode: Arc<Inode>) -> u64 {
         let mut all = locked(&self.all);

@@ -58,7 +58,7 @@ impl Handler {
 
     /// The inode number that applications see, folded to 32 bits with `enable-ino32` (`GF_FUSE_SQUASH_INO`).
     pub(super) fn ino(&self, gfid: &Gfid) -> u64 {
-        let whole: u64 = inode_number(gfid);
+        let whole: u64 = inode_number(if self.nodes.is_root(gfid) { &gluster_format::ROOT } else { gfid });
         // readdir(3) skips an entry whose number is 0.
         if self.options.has_32_bit_inodes {
             ((whole ^ whole >> 32) & u64::from(u32::MAX)).max(1)
