@@ -69,6 +69,15 @@ impl Glusterd {
         Ok(())
     }
 
+    /// Puts a brick without replicas back into service. Nothing can be healed onto it, so the configuration stays.
+    fn resume_only_copy(&self, pool: &Pool, name: &str, spec: BrickSpec, force: bool) -> Result<(), Refusal> {
+        let request = PeerRequest::ResumeBrick { volume: name.to_owned(), path: spec.path.clone() };
+        let bricks: Vec<NewBrick> = self.resolve(pool, &[spec])?;
+        self.check_majority(pool)?;
+        self.with_brick_paths(&bricks, pool.volume(name)?.id, force, Phase::PreValidation, || Ok(()))?;
+        self.require(bricks[0].server, &bricks[0].host, request, Phase::PreValidation)
+    }
+
     /// If the volume is started, waits until these new bricks are listening.
     pub(super) fn wait_for_new(&self, name: &str, bricks: &[NewBrick]) {
         if self.pool().volume(name).is_ok_and(|volume| volume.state == VolumeState::Started) {
@@ -120,7 +129,11 @@ impl Glusterd {
             );
         }
         let is_marked = |refusal: &Refusal| refusal.0.contains("is already part of a volume");
-        self.swap_brick(pool, name, old, new, force, loss).map_err(|refusal| {
+        let outcome: Result<(), Refusal> = match pool.volume(&name)?.is_redundant() {
+            true => self.swap_brick(pool, name, old, new, force, loss),
+            false => self.resume_only_copy(pool, &name, new, force),
+        };
+        outcome.map_err(|refusal| {
             if !is_marked(&refusal) {
                 return refusal;
             }
