@@ -40,11 +40,16 @@ pub fn terminate(pid: u32) {
     }
 }
 
-/// Starts a process in a new session, so that it outlives this one.
+/// Starts a process in a new session, so that it outlives this one. It gets no descriptors but the standard ones, or it
+/// would hold on to the pipes and locks of whoever started `glusterd`.
 pub fn spawn_detached(command: &mut Command) -> io::Result<Child> {
-    // SAFETY: setsid(2) is safe to call between fork and exec, and touches no memory.
+    // SAFETY: close_range(2) and setsid(2) are safe to call between fork and exec, and touch no memory.
     unsafe {
-        command.pre_exec(|| rustix::process::setsid().map(drop).map_err(io::Error::from));
+        command.pre_exec(|| {
+            // Before Linux 5.11 this fails, and the descriptors are inherited.
+            libc::syscall(libc::SYS_close_range, 3, libc::c_uint::MAX, libc::CLOSE_RANGE_CLOEXEC);
+            rustix::process::setsid().map(drop).map_err(io::Error::from)
+        });
     }
     command.spawn()
 }
