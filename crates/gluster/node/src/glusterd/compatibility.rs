@@ -34,7 +34,8 @@ impl Glusterd {
 
     /// Tries a change on a copy of `pool`, and checks that every server can apply it.
     pub(super) fn check_readable_by_all(&self, pool: &Pool, change: &Change) -> Result<(), Refusal> {
-        pool.clone().apply(change)?;
+        let mut after: Pool = pool.clone();
+        after.apply(change)?;
         pool.check_proposal(change)?;
         match change {
             // The commit explains what a pool that is not adopted yet needs.
@@ -47,6 +48,9 @@ impl Glusterd {
                 self.require_current_release(pool, "the first volume with a thin arbiter can be created")
             }
             Change::Quota { .. } => self.require_current_release(pool, "quota can be switched"),
+            Change::Set { .. } if after.excludes_first_release() => {
+                self.require_current_release(pool, "file-level WORM and mandatory locking can be switched on")
+            }
             _ => Ok(()),
         }
     }
