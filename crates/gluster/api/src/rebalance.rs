@@ -39,6 +39,15 @@ pub enum RemovalStep {
     Force,
 }
 
+/// A command after which the result of an earlier rebalance says nothing about one of the volume's bricks. The
+/// numbers are those of `gf_defrag_status_t`.
+#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum TaskReset {
+    ReplaceBrick = 9,
+    ResetBrick = 10,
+}
+
 /// A volume's latest rebalance, or its uncommitted `remove-brick`.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Task {
@@ -55,6 +64,8 @@ pub struct Task {
     /// This rebalance or `remove-brick` was started by GlusterFS's `glusterd`, so Lockstep runs no rebalance
     /// process for it.
     pub is_stopped: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reset: Option<TaskReset>,
 }
 
 impl Task {
@@ -76,7 +87,7 @@ impl Task {
             migrators
                 .extend(servers.iter().copied().min_by_key(|server| (is_remote(*server), load(*server))));
         }
-        Self { id, mode, leaving, servers, migrators, is_stopped: false }
+        Self { id, mode, leaving, servers, migrators, is_stopped: false, reset: None }
     }
 
     /// Whether the task is a `remove-brick` rather than a rebalance.
@@ -171,6 +182,9 @@ pub struct NodeState {
     pub run_time_s: u64,
     /// The running process's estimate of the remaining time.
     pub time_left_s: Option<u64>,
+    /// What has outdated the finished task. It comes from the [`Task`], and is not stored.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reset: Option<TaskReset>,
 }
 
 impl NodeState {
@@ -196,6 +210,7 @@ impl NodeState {
         if task.is_stopped {
             state.stop();
         }
+        state.reset = task.reset.filter(|_| state.status != TaskStatus::InProgress);
         state
     }
 
@@ -209,7 +224,16 @@ impl NodeState {
     /// Returns the status code and the text, such as `in progress`, that GlusterFS reports for this server's
     /// rebalance status.
     pub fn describe(&self) -> (u32, String) {
-        self.status.describe(self.mode == Some(RebalanceMode::FixLayout))
+        self.describe_as(self.mode == Some(RebalanceMode::FixLayout))
+    }
+
+    /// Like [`Self::describe`], with or without the codes and texts of `fix-layout`.
+    pub fn describe_as(&self, is_fix_layout: bool) -> (u32, String) {
+        match self.reset {
+            Some(reset @ TaskReset::ReplaceBrick) => (reset as u32, "reset due to replace-brick".into()),
+            Some(reset @ TaskReset::ResetBrick) => (reset as u32, "reset due to reset-brick".into()),
+            None => self.status.describe(is_fix_layout),
+        }
     }
 
     /// Serializes the state with upstream's keys (`glusterd_store_node_state_write`). `time-left` is
@@ -217,7 +241,7 @@ impl NodeState {
     pub fn store(&self) -> StoreFile {
         let mut file = StoreFile::default();
         file.push("rebalance_status", self.mode.map_or(0, |mode| mode as u32));
-        file.push("status", self.describe().0);
+        file.push("status", self.status.describe(self.mode == Some(RebalanceMode::FixLayout)).0);
         let operation = if self.leaving.is_empty() { OP_REBALANCE } else { OP_REMOVE_BRICK };
         file.push("rebalance_op", self.mode.map_or(0, |_| operation));
         file.push("rebalance-id", self.id);
@@ -264,6 +288,7 @@ impl NodeState {
             skipped: number("skipped"),
             run_time_s: number("run-time"),
             time_left_s: given("time-left"),
+            reset: None,
         }
     }
 }
@@ -285,6 +310,7 @@ pub fn aggregate(nodes: &[NodeReport]) -> NodeState {
             .into_iter()
             .find(|status| states().any(|state| state.status == *status))
             .unwrap_or_default(),
+        reset: states().map(|state| state.reset).reduce(|one, other| one.and(other)).flatten(),
         files: states().map(|state| state.files).sum(),
         bytes: states().map(|state| state.bytes).sum(),
         scanned: states().map(|state| state.scanned).sum(),

@@ -91,17 +91,18 @@ fn kind(task: &NodeState) -> &'static str {
 /// The task section of `volume status`.
 pub fn summary(task: &NodeState) -> String {
     let field = |key: &str, value: &str| format!("{key:<20} : {value:<20}\n");
-    let mut summary = field("Task", kind(task)) + &field("ID", &task.id.to_string());
+    let id: String = task.reset.map_or_else(|| task.id.to_string(), |_| "None".to_owned());
+    let mut summary = field("Task", kind(task)) + &field("ID", &id);
     if !task.leaving.is_empty() {
         let lines = std::iter::once("Removed bricks:").chain(task.leaving.iter().map(String::as_str));
         summary.extend(lines.map(|line| format!("{line:<20}\n")));
     }
-    summary + &field("Status", &task.status.describe(false).1)
+    summary + &field("Status", &task.describe_as(false).1)
 }
 
 /// The `task` element of `volume status --xml`.
 pub fn xml_summary(task: &NodeState) -> Node {
-    let (number, words) = task.status.describe(false);
+    let (number, words) = task.describe_as(false);
     let mut inside =
         vec![text("type", kind(task)), text("id", task.id), text("status", number), text("statusStr", words)];
     if !task.leaving.is_empty() {

@@ -1,5 +1,6 @@
 //! Applies `add-brick`, `replace-brick` and `reset-brick`.
 
+use gluster_api::rebalance::TaskReset;
 use gluster_api::{Brick, Geometry, Refusal, Volume, VolumeState};
 
 use super::create::check_order;
@@ -66,6 +67,13 @@ impl Pool {
         self.change_volume(name, |volume| {
             let id = volume.bricks[index].id.clone();
             volume.bricks[index] = Brick { id, ..new.numbered(name, index) };
+            if let Some(task) = volume.task.as_mut().filter(|task| !task.is_removal()) {
+                task.reset = Some(if new.to_string() == old {
+                    TaskReset::ResetBrick
+                } else {
+                    TaskReset::ReplaceBrick
+                });
+            }
             Ok(())
         })
     }
