@@ -11,6 +11,7 @@ mod hostile;
 mod monitor;
 mod quotad;
 mod report;
+mod slots;
 mod statistics_file;
 mod status;
 mod throughput;
@@ -20,7 +21,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Instant;
 
 use gluster_brick::{Brick, Client, ClientId, PendingReply, Upcall};
@@ -36,6 +37,8 @@ use gluster_rpc::{Connection, Outcome, ProgramTable, Server, Service, TlsConfig}
 
 use access::Origin;
 pub use access::{Access, Squash};
+use slots::Slots;
+pub use slots::{BrickSlot, Loader};
 use status::PendingCalls;
 pub use volfile::Export;
 
@@ -49,23 +52,10 @@ const OFFER: ProgramTable = ProgramTable(&[
 /// Serves one or more bricks on one port. A connection selects its brick with SETVOLUME, and may send file
 /// operations only afterwards.
 pub struct BrickService {
-    bricks: Vec<BrickSlot>,
+    bricks: Slots,
     /// The `process-uuid`, by which clients notice that the brick has restarted.
     process: String,
     server: OnceLock<Weak<Server<Self>>>,
-}
-
-/// One of the bricks that this `glusterfsd` process serves, with the settings under which clients may use it.
-struct BrickSlot {
-    export: Export,
-    /// The brick's open state, or `None` once this process has stopped serving the brick.
-    brick: Mutex<Option<Arc<Brick>>>,
-}
-
-impl BrickSlot {
-    fn brick(&self) -> Option<Arc<Brick>> {
-        self.brick.lock().unwrap_or_else(PoisonError::into_inner).clone()
-    }
 }
 
 /// The state of one client connection.
@@ -99,10 +89,19 @@ impl Session {
 }
 
 impl BrickService {
-    /// Creates the service for these bricks. `process` is the `process-uuid` to report to clients.
-    pub fn new(bricks: Vec<(Export, Brick)>, process: String) -> Self {
-        let entry = |(export, brick)| BrickSlot { export, brick: Mutex::new(Some(Arc::new(brick))) };
-        Self { bricks: bricks.into_iter().map(entry).collect(), process, server: OnceLock::new() }
+    /// Creates the service for these bricks. With a `loader`, more can be attached. `process` is the
+    /// `process-uuid` to report to clients.
+    ///
+    /// # Errors
+    /// If the bricks' TLS options differ.
+    pub fn new(bricks: Vec<BrickSlot>, loader: Option<Loader>, process: String) -> anyhow::Result<Self> {
+        anyhow::ensure!(
+            bricks
+                .windows(2)
+                .all(|pair| pair[0].export.access_policy().tls == pair[1].export.access_policy().tls),
+            "the volfiles have different TLS options, so their bricks cannot share a port"
+        );
+        Ok(Self { bricks: Slots::new(bricks, loader), process, server: OnceLock::new() })
     }
 
     /// Returns the client connections that chose this process's brick with index `number` in their SETVOLUME
@@ -118,7 +117,7 @@ impl BrickService {
     ///
     /// # Errors
     /// If the volfile is invalid or describes a different brick.
-    pub fn reload(&self, number: usize, text: &str, host: &str) -> anyhow::Result<()> {
+    fn reload(&self, number: usize, text: &str, host: &str) -> anyhow::Result<()> {
         let (new, options, policy) = Export::from_volfile(text, host)?;
         let BrickSlot { export, .. } = &self.bricks[number];
         anyhow::ensure!(
@@ -153,18 +152,6 @@ impl BrickService {
             }
         }
         Ok(())
-    }
-
-    /// Stops serving the brick with index `number` and disconnects its clients. If it was this process's last
-    /// brick, the RPC server shuts down.
-    fn detach(&self, number: usize) {
-        self.bricks[number].brick.lock().unwrap_or_else(PoisonError::into_inner).take();
-        self.connections_to(number).iter().for_each(|connection| connection.close());
-        if self.bricks.iter().all(|entry| entry.brick().is_none())
-            && let Some(server) = self.server.get().and_then(Weak::upgrade)
-        {
-            server.shutdown();
-        }
     }
 
     /// Registers the server through which replies to blocked calls and upcalls are sent.
@@ -288,7 +275,7 @@ impl Service for BrickService {
 
     /// The bricks share one port, and start with equal TLS options.
     fn tls(&self) -> Option<Arc<TlsConfig>> {
-        self.bricks.iter().find_map(|slot| slot.export.access_policy().tls.clone())
+        self.bricks.served().find_map(|slot| slot.export.access_policy().tls.clone())
     }
 
     fn connected(&self, connection: &Connection<Session>) -> Session {

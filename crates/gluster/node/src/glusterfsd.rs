@@ -8,19 +8,21 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use clap::{CommandFactory, Parser};
-use gluster_brick::{Brick, BrickConfig};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM, SIGUSR1};
 use signal_hook::iterator::Signals;
 use tracing::level_filters::LevelFilter;
 use uuid::Uuid;
 
-use crate::bricks::{BrickService, Export};
+use crate::bricks::{BrickService, BrickSlot, Loader};
 use gluster_rpc::{Listener, Server};
 
 /// The number of threads that serve clients, equal to upstream's default `io-thread-count`. A call that waits
 /// for the disk occupies one.
 const THREADS: usize = 16;
+
+/// The number of those threads with `--brick-mux`, where all bricks share them.
+const SHARED_THREADS: usize = 64;
 
 /// The statedump directory if there is no management socket (`DEFAULT_VAR_RUN_DIRECTORY`).
 const DEFAULT_RUN_DIRECTORY: &str = "/var/run/gluster";
@@ -33,8 +35,17 @@ const DEFAULT_RUN_DIRECTORY: &str = "/var/run/gluster";
 #[command(name = "glusterfsd", version)]
 struct Arguments {
     /// The volfile of a brick; several bricks can share the process and the port
-    #[arg(short = 'f', long = "volfile", value_name = "FILE", required = true)]
+    #[arg(short = 'f', long = "volfile", value_name = "FILE", required_unless_present = "print_libexecdir")]
     volfiles: Vec<PathBuf>,
+    /// Let glusterd attach more bricks through the socket
+    #[arg(long, requires = "socket_file")]
+    brick_mux: bool,
+    /// Write the process id to this file, and keep it locked while the first brick is served
+    #[arg(short = 'p', long, value_name = "FILE")]
+    pid_file: Option<PathBuf>,
+    /// Print the directory of GlusterFS's helper programs, for hook scripts that call them
+    #[arg(long, exclusive = true)]
+    print_libexecdir: bool,
     /// The address and port to listen on
     #[arg(long, value_name = "ADDRESS:PORT", default_value = "[::]:49152")]
     listen: SocketAddr,
@@ -92,13 +103,21 @@ pub fn glusterfsd(args: Vec<OsString>) -> ExitCode {
             return ExitCode::from(error.exit_code() as u8);
         }
     };
-    match serve(&arguments) {
+    match if arguments.print_libexecdir { print_helper_directory() } else { serve(&arguments) } {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("glusterfsd: {error:#}");
             ExitCode::FAILURE
         }
     }
+}
+
+/// Lockstep has no helper programs, so this finds those that Debian's or Red Hat's packages have installed.
+fn print_helper_directory() -> anyhow::Result<()> {
+    let debian: String = format!("/usr/lib/{}-linux-gnu/glusterfs", std::env::consts::ARCH);
+    let found = ["/usr/libexec/glusterfs", &debian].into_iter().find(|path| Path::new(path).is_dir());
+    println!("{}", found.context("GlusterFS's helper programs are not installed")?);
+    Ok(())
 }
 
 /// The descriptor limit to request, the same as upstream's bricks.
@@ -123,37 +142,31 @@ fn serve(arguments: &Arguments) -> anyhow::Result<()> {
     let management = arguments.socket_file.as_deref().map(bind_management_socket).transpose()?;
     // Clients send the mode and umask of each new file.
     rustix::process::umask(rustix::fs::Mode::empty());
-    let mut bricks = Vec::new();
-    for path in &arguments.volfiles {
-        let text: String = read_volfile(path)?;
-        let (export, options, policy) =
-            Export::from_volfile(&text, &hostname).with_context(|| path.display().to_string())?;
-        let options = BrickConfig { server: arguments.server_id, ..options };
-        tracing::info!("brick {} of volume {}", export.name, options.volume);
-        bricks.push((export, Brick::open(options, policy)?));
-    }
-    anyhow::ensure!(
-        bricks.windows(2).all(|pair| pair[0].0.access_policy().tls == pair[1].0.access_policy().tls),
-        "the volfiles have different TLS options, so their bricks cannot share a port"
-    );
+    let loader = Loader { host: hostname.clone(), server: arguments.server_id };
+    let bricks: anyhow::Result<Vec<BrickSlot>> =
+        arguments.volfiles.iter().map(|path| loader.open(path, |_| Ok(()))).collect();
+    let bricks: Vec<BrickSlot> = bricks?;
     // Install the handlers first: glusterd may send SIGHUP as soon as the port is open.
     let mut signals = Signals::new([SIGTERM, SIGINT, SIGHUP, SIGUSR1])?;
     let port: u16 = arguments.xlator_option.or(arguments.brick_port).unwrap_or(arguments.listen.port());
     let address: SocketAddr = SocketAddr::new(arguments.listen.ip(), port);
     let listener = TcpListener::bind(address).with_context(|| address.to_string())?;
     tracing::info!("listening at {}", listener.local_addr()?);
+    if let Some((path, first)) = arguments.pid_file.as_ref().zip(bricks.first()) {
+        first.claim(path)?;
+    }
     let process = format!(
         "CTX_ID:{}-GRAPH_ID:0-PID:{}-HOST:{hostname}-PC_NAME:glusterfsd-RECON_NO:-0",
         Uuid::new_v4(),
         std::process::id()
     );
     let listeners = std::iter::once(Listener::Tcp(listener)).chain(management).collect();
-    let server = Arc::new(Server::new(BrickService::new(bricks, process), listeners)?);
+    let service = BrickService::new(bricks, arguments.brick_mux.then_some(loader), process)?;
+    let server = Arc::new(Server::new(service, listeners)?);
     server.service.set_server(&server);
     BrickService::start_monitors(&server);
     let _registration = BrickService::register_observer(&server, hostname.clone());
     let stopped = Arc::clone(&server);
-    let volfiles = arguments.volfiles.clone();
     // The socket lies in glusterd's run directory.
     let run = arguments
         .socket_file
@@ -163,31 +176,32 @@ fn serve(arguments: &Arguments) -> anyhow::Result<()> {
         .to_owned();
     std::thread::spawn(move || {
         for signal in signals.forever() {
-            let outcome = match signal {
-                SIGHUP => reload(&stopped.service, &volfiles, &hostname),
-                SIGUSR1 => stopped.service.write_statedumps(&run).context("statedump"),
+            match signal {
+                SIGHUP => stopped.service.reload_all(&hostname),
+                SIGUSR1 => {
+                    if let Err(error) = stopped.service.write_statedumps(&run) {
+                        tracing::warn!("statedump: {error}");
+                    }
+                }
                 _ => return stopped.shutdown(),
-            };
-            if let Err(error) = outcome {
-                tracing::warn!("{error:#}");
             }
         }
     });
-    server.run(THREADS);
+    if let Some(Err(error)) = arguments.log_file.as_deref().map(release_log) {
+        tracing::debug!("standard error stays open: {error}");
+    }
+    server.run(if arguments.brick_mux { SHARED_THREADS } else { THREADS });
     tracing::info!("exiting");
     Ok(())
 }
 
-fn read_volfile(path: &Path) -> anyhow::Result<String> {
-    std::fs::read(path).map(|bytes| conf::decode(&bytes)).with_context(|| path.display().to_string())
-}
-
-/// Rereads all volfiles and applies them to the running bricks.
-fn reload(bricks: &BrickService, volfiles: &[PathBuf], hostname: &str) -> anyhow::Result<()> {
-    volfiles.iter().enumerate().try_for_each(|(number, path)| {
-        let text: String = read_volfile(path)?;
-        bricks.reload(number, &text, hostname).with_context(|| path.display().to_string())
-    })
+/// Closes standard error if it is the log file. It cannot be reopened, and would keep a rotated log on the disk.
+fn release_log(log: &Path) -> std::io::Result<()> {
+    let (log, errors) = (rustix::fs::stat(log)?, rustix::fs::fstat(std::io::stderr())?);
+    if (log.st_dev, log.st_ino) == (errors.st_dev, errors.st_ino) {
+        rustix::stdio::dup2_stderr(std::fs::File::options().write(true).open("/dev/null")?)?;
+    }
+    Ok(())
 }
 
 /// Binds the management socket, accessible only to this user. Replaces a stale one.

@@ -1,5 +1,8 @@
 //! Management requests from `glusterd` (`GD_BRICK_PROGRAM`), accepted only on the brick's Unix socket.
 
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
 use std::time::SystemTime;
 
 use gluster_brick::TopOp;
@@ -17,7 +20,7 @@ use super::{BrickService, encode, status, throughput};
 use gluster_rpc::Outcome;
 
 /// Why a brick op failed.
-#[derive(Clone, Copy, Debug, thiserror::Error)]
+#[derive(Debug, thiserror::Error)]
 enum BrickOpError {
     #[error("this process does not serve that brick")]
     UnknownBrick,
@@ -31,24 +34,31 @@ enum BrickOpError {
     ThroughputTest,
     #[error("Invalid argument")]
     InvalidLocks,
+    #[error("{0:#}")]
+    Attach(anyhow::Error),
 }
 
 impl BrickOpError {
-    const fn errno(self) -> Errno {
+    const fn errno(&self) -> Errno {
         match self {
             Self::UnknownBrick | Self::Offline => Errno::NOENT,
             Self::UnsupportedStatus => Errno::OPNOTSUPP,
-            Self::UnknownTopOp | Self::InvalidLocks => Errno::INVAL,
+            Self::UnknownTopOp | Self::InvalidLocks | Self::Attach(_) => Errno::INVAL,
             Self::ThroughputTest => Errno::IO,
         }
     }
 }
 
 impl BrickService {
-    /// Handles a brick op: detaches a brick, clears locks, or reports its status or its statistics.
+    /// Handles a brick op: attaches or detaches a brick, clears locks, or reports its status or its statistics.
     pub(super) fn serve_brick_op(&self, procedure: u32, mut from: Reader<'_>) -> Outcome {
-        let Some(operation @ (Brick::Terminate | Brick::XlatorInfo | Brick::XlatorOp | Brick::Status)) =
-            Brick::of(procedure)
+        let Some(
+            operation @ (Brick::Attach
+            | Brick::Terminate
+            | Brick::XlatorInfo
+            | Brick::XlatorOp
+            | Brick::Status),
+        ) = Brick::of(procedure)
         else {
             return Outcome::Rejected(AcceptError::Procedure);
         };
@@ -63,12 +73,19 @@ impl BrickService {
         } else {
             &request.name
         };
-        let number = self.bricks.iter().position(|entry| entry.export.name.as_bytes() == name);
+        let number = self.bricks.find(name);
         let outcome = match (number, operation) {
+            // This request names a volfile instead of a brick.
+            (_, Brick::Attach) => {
+                let path = |bytes| Path::new(OsStr::from_bytes(bytes));
+                let attached = self.attach(path(name), input.text("pidfile").map(path));
+                attached.map(|()| Dict::default()).map_err(BrickOpError::Attach)
+            }
             (None, _) => Err(BrickOpError::UnknownBrick),
             (Some(number), Brick::Terminate) => {
                 self.detach(number);
-                Ok(Dict::default())
+                let left: i64 = self.bricks.served().count() as i64;
+                Ok(Dict::from_iter([(&b"bricks-left"[..], Value::Int(left))]))
             }
             (Some(number), _) => match (input.number("cmd"), self.bricks[number].brick()) {
                 (_, None) => Err(BrickOpError::Offline),

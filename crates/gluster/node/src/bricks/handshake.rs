@@ -103,7 +103,7 @@ impl BrickService {
     ) -> Result<Binding, SetVolumeError> {
         let name = handshake.text("remote-subvolume").ok_or(SetVolumeError::NoBrickName)?;
         let name = String::from_utf8_lossy(name).into_owned();
-        let number = self.bricks.iter().position(|entry| entry.export.name == name);
+        let number = self.bricks.find(name.as_bytes());
         let found = number.and_then(|number| Some((number, self.bricks[number].brick()?)));
         let (number, brick) = found.ok_or(SetVolumeError::UnknownBrick(name))?;
         let served = &self.bricks[number].export;

@@ -19,7 +19,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tempfile::TempDir;
 use uuid::Uuid;
 
-use super::{BrickService, Export};
+use super::{BrickService, BrickSlot, Export};
 use gluster_rpc::{Listener, Server, client};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -62,8 +62,8 @@ impl TestBrick {
              volume v-server\n type protocol/server\n subvolumes {name}\nend-volume\n"
         );
         let (served, options, policy) = Export::from_volfile(&text, "here").expect("a volfile");
-        let bricks =
-            BrickService::new(vec![(served, Brick::open(options, policy).expect("a brick"))], "test".into());
+        let slot = BrickSlot::new(served, Brick::open(options, policy).expect("a brick"));
+        let bricks = BrickService::new(vec![slot], None, "test".into()).expect("a service");
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let address = listener.local_addr().expect("the listener is bound");
         let server = Arc::new(Server::new(bricks, vec![Listener::Tcp(listener)]).expect("a server"));

@@ -21,16 +21,19 @@ impl BrickService {
     /// Starts the monitor threads of every brick. They exit when their brick is detached or the server is
     /// dropped.
     pub fn start_monitors(server: &Arc<Server<Self>>) {
-        for number in 0..server.service.bricks.len() {
-            let (space, health) = (Arc::downgrade(server), Arc::downgrade(server));
-            let (leases, quota) = (Arc::downgrade(server), Arc::downgrade(server));
-            let periodic = Arc::downgrade(server);
-            std::thread::spawn(move || run_periodic_io(&periodic, number));
-            std::thread::spawn(move || serve_quota_waiters(&quota, number));
-            std::thread::spawn(move || run_lease_clock(&leases, number));
-            std::thread::spawn(move || monitor_space(&space, number));
-            std::thread::spawn(move || monitor_health(&health, number));
-        }
+        (0..server.service.bricks.iter().count())
+            .for_each(|number| Self::start_brick_monitors(server, number));
+    }
+
+    pub(super) fn start_brick_monitors(server: &Arc<Server<Self>>, number: usize) {
+        let (space, health) = (Arc::downgrade(server), Arc::downgrade(server));
+        let (leases, quota) = (Arc::downgrade(server), Arc::downgrade(server));
+        let periodic = Arc::downgrade(server);
+        std::thread::spawn(move || run_periodic_io(&periodic, number));
+        std::thread::spawn(move || serve_quota_waiters(&quota, number));
+        std::thread::spawn(move || run_lease_clock(&leases, number));
+        std::thread::spawn(move || monitor_space(&space, number));
+        std::thread::spawn(move || monitor_health(&health, number));
     }
 }
 
@@ -74,8 +77,9 @@ fn serve_quota_waiters(server: &Weak<Server<BrickService>>, number: usize) {
                 server.service.deliver(response);
             }
         };
+        // A detached brick stays open until this returns.
         brick.serve_quota_waiters(
-            CHECK_INTERVAL,
+            gluster_brick::TICK,
             |gfid| quotad.usage(&brick.policy().quota.volume, gfid),
             send,
         );
@@ -115,6 +119,8 @@ fn monitor_health(server: &Weak<Server<BrickService>>, number: usize) {
         let name = &server.service.bricks[number].export.name;
         tracing::error!("brick {name} failed its disk health check and is now offline: {reason}");
         server.service.detach(number);
+        // Calls that are blocked on the disk may never end.
+        server.service.bricks[number].release_pid_file();
         if server.is_shutting_down() {
             // Threads that are blocked on the disk would prevent a normal exit.
             std::process::exit(1);
