@@ -1,36 +1,42 @@
-//! `glustershd`, the self-heal daemon. Each server runs one per volume, which heals what the indices of that
+//! `glustershd`, the self-heal daemon. Each server runs one for all volumes, which heals what the indices of that
 //! server's bricks list. It uses the same volfile handling and connections as a mount.
 
+mod graph;
 mod healer;
+mod volumes;
 
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use clap::{CommandFactory, Parser};
-use gluster_format::volfile::Volume as Translator;
 use gluster_rpc::{Listener, Server};
 use signal_hook::consts::{SIGTERM, SIGUSR1};
 use signal_hook::iterator::Signals;
 use uuid::Uuid;
 
-use crate::connections::BrickConnections;
 use crate::error::DaemonError;
-use crate::management::{Server as Glusterd, watch};
+use crate::management::Server as Glusterd;
 use crate::statedump;
-use crate::sync::locked;
-use crate::volfile::{self, Findings, Overrides, Volfile};
+use crate::volfile;
+use volumes::Volumes;
 
-/// Run the self-heal daemon of a volume
+/// The number of threads that answer `glusterd`. A heal command can wait for bricks to connect.
+const THREADS: usize = 4;
+
+/// Run the self-heal daemon
 ///
 /// On SIGUSR1 it writes a statedump with the bricks' connection state to /var/run/gluster.
 #[derive(Parser)]
 #[command(name = "glustershd", version)]
 struct Arguments {
     /// The volume to heal, as the key of its self-heal volfile in glusterd
-    #[arg(long, value_name = "shd/VOLUME", required_unless_present = "volfile")]
+    #[arg(long, value_name = "shd/VOLUME", required_unless_present_any = ["volfile", "all_volumes"])]
     volfile_id: Option<String>,
+    /// Heal the volumes that glusterd assigns through the socket
+    #[arg(long, requires = "socket_file", conflicts_with_all = ["volfile", "volfile_id"])]
+    all_volumes: bool,
     /// Read the volfile from this file instead of fetching it from glusterd
     #[arg(short = 'f', long, value_name = "FILE", conflicts_with = "volfile_id")]
     volfile: Option<PathBuf>,
@@ -86,76 +92,41 @@ fn serve(arguments: &Arguments) -> Result<(), DaemonError> {
     }
     log.start().map_err(DaemonError::Log)?;
     let mut signals = Signals::new([SIGUSR1]).map_err(DaemonError::Signals)?;
-    // This is not a client's volfile: it has the credentials for full access to the bricks.
-    let name = arguments.volfile_id.as_deref().unwrap_or_default();
-    let server = (&*arguments.volfile_server, arguments.volfile_server_port);
-    let text = match &arguments.volfile {
-        Some(path) => volfile::load(path).map_err(DaemonError::at(path))?,
-        None => Glusterd::connect(server.0, server.1, None)
-            .and_then(|mut glusterd| glusterd.volfile(name))
-            .map_err(|cause| DaemonError::FetchVolfile { server: server.0.to_owned(), cause })?,
-    };
-    let connections = BrickConnections::new(name).map_err(DaemonError::Threads)?;
-    let _ = connections.retry.set(healer::RECONNECT_DELAY);
-    let volfile = Volfile::read(&text, &Overrides::default())?;
-    let volume = volfile.build(&connections)?.0;
-    let translators: Mutex<Vec<Translator>> = Mutex::new(volfile.translators().to_vec());
-    let refusal: Arc<Mutex<Findings>> = Arc::default();
+    let (host, port): (&str, u16) = (&arguments.volfile_server, arguments.volfile_server_port);
+    let volumes = Volumes::new((host.to_owned(), port), arguments.server_id, arguments.all_volumes);
+    let mut instance: String = String::new();
+    if let Some(path) = &arguments.volfile {
+        instance = path.display().to_string();
+        volumes.start_only(&instance, None, &volfile::load(path).map_err(DaemonError::at(path))?)?;
+    } else if let Some(key) = &arguments.volfile_id {
+        instance = key.trim_start_matches("shd/").to_owned();
+        // This is not a client's volfile: it has the credentials for full access to the bricks.
+        let text: String = Glusterd::connect(host, port, None)
+            .and_then(|mut glusterd| glusterd.volfile(key))
+            .map_err(|cause| DaemonError::FetchVolfile { server: host.to_owned(), cause })?;
+        volumes.start_only(&instance, Some(key), &text)?;
+    }
     let mut listeners = Vec::new();
     if let Some(path) = &arguments.socket_file {
         // Remove the socket left by a previous process.
         let _ = std::fs::remove_file(path);
         listeners.push(Listener::Unix(control::bind_private(path).map_err(DaemonError::at(path))?));
     }
-    let rpc_server = Server::new(healer::Healer::new(volume, arguments.server_id), listeners)
-        .map_err(DaemonError::Threads)?;
-    let rpc_server = Arc::new(rpc_server);
+    let server = Arc::new(Server::new(volumes, listeners).map_err(DaemonError::Threads)?);
     signals.add_signal(SIGTERM).map_err(DaemonError::Signals)?;
-    let instance = arguments
-        .volfile
-        .as_ref()
-        .map_or(name.trim_start_matches("shd/").into(), |path| path.to_string_lossy());
-    let (observed, volume_name) = (Arc::clone(&rpc_server), instance.to_string());
-    let refused = Arc::clone(&refusal);
-    let report = move || {
-        let mut subject = observed.service.report(&volume_name);
-        locked(&refused).raise(&mut subject);
-        vec![subject]
-    };
-    let _registration = observe::serve(observe::Program::Glustershd, &instance, report);
-    tracing::info!("self-heal daemon started for {name}");
+    let observed = Arc::clone(&server);
+    let _registration =
+        observe::serve(observe::Program::Glustershd, &instance, move || observed.service.report());
+    tracing::info!("self-heal daemon started");
     std::thread::scope(|scope| {
-        scope.spawn(|| rpc_server.run(1));
-        scope.spawn(|| {
-            for signal in signals.forever() {
-                if signal == SIGTERM {
-                    observe::stop();
-                    std::process::exit(0);
-                }
-                let states =
-                    statedump::states(&locked(&translators), &rpc_server.service.volume(), &connections);
-                statedump::write(std::process::id(), &states);
+        scope.spawn(|| server.run(THREADS));
+        for signal in signals.forever() {
+            if signal == SIGTERM {
+                observe::stop();
+                std::process::exit(0);
             }
-        });
-        scope.spawn(|| {
-            if arguments.volfile.is_some() {
-                return;
-            }
-            let changed = |text: &str| -> Result<(), DaemonError> {
-                let read: Result<Volfile, Findings> = Volfile::read(text, &Overrides::default());
-                *locked(&refusal) = read.as_ref().err().cloned().unwrap_or_default();
-                // If the new volfile is unusable, disconnect, so that nothing is healed under outdated
-                // settings.
-                let volfile: Volfile = read.inspect_err(|_| connections.disconnect_all_except(&[]))?;
-                let (now, bricks) = volfile.build(&connections)?;
-                *locked(&translators) = volfile.translators().to_vec();
-                rpc_server.service.change_volume(now);
-                connections.disconnect_all_except(&bricks);
-                Ok(())
-            };
-            watch(&[server.0.to_owned()], (server.1, None), false, name, text, changed);
-        });
-        rpc_server.service.run(&*connections);
+            statedump::write(std::process::id(), &server.service.states());
+        }
     });
     Ok(())
 }

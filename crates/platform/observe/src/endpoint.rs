@@ -185,6 +185,8 @@ impl Program {
             Self::Cluster => "systemctl start corosync".to_owned(),
             Self::Witness => "systemctl start lockstep-witness".to_owned(),
             Self::Glusterd | Self::GlusterRebalance => "systemctl start glusterd".to_owned(),
+            // The daemon of all volumes, which a running `glusterd` restarts.
+            Self::Glustershd if instance.is_empty() => "systemctl start glusterd".to_owned(),
             Self::Glusterfsd | Self::Glustershd => {
                 let volume = instance.split_once(':').map_or(instance, |(volume, _brick)| volume);
                 format!("gluster volume start {volume} force")

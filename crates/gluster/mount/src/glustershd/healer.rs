@@ -1,31 +1,24 @@
-//! Schedules the self-heal daemon's crawls, and serves `glusterd`'s heal commands.
+//! Schedules one volume's crawls, and executes `glusterd`'s heal commands.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use futures_executor::block_on;
-use gluster_client::{BrickPosition, CrawlStats, Transport, Volume};
+use gluster_client::{BrickPosition, CrawlStats, Volume};
 use gluster_format::crawl::{CrawlEvent, HealOp};
 use gluster_format::dict::Dict;
-use gluster_format::management::{BrickOp, BrickOpReply};
-use gluster_format::program::{self, Brick};
-use gluster_format::rpc::{AcceptError, Call};
-use gluster_format::xdr::{Reader, Xdr};
-use gluster_rpc::{Connection, Outcome, Service};
 use observe::text::count;
 use observe::{Kind, Subject, condition, metric};
 use rustix::io::Errno;
 use uuid::Uuid;
 
+use super::graph::Graph;
+use crate::error::DaemonError;
 use crate::sync::locked;
 
 /// The shortest pause between crawls. It doubles, up to `heal-timeout`, after each crawl that heals nothing.
 const PAUSE_MIN: Duration = Duration::from_millis(250);
-
-/// The delay between attempts to reconnect to a brick. It is short because a volume has few healers, and
-/// lacks redundancy until they connect.
-pub const RECONNECT_DELAY: Duration = Duration::from_millis(100);
 
 /// How often a waiting healer checks whether a brick has connected.
 const CONNECTION_POLL: Duration = Duration::from_millis(25);
@@ -46,15 +39,24 @@ enum CrawlTrigger {
     Full,
 }
 
-/// The self-heal daemon's crawl loop and statistics. [`Self::run`] crawls; the RPC server calls in to trigger
+/// One volume's crawl loop and statistics. A thread of its own crawls; the RPC server calls in to trigger
 /// crawls and read statistics.
 pub struct Healer {
-    volume: Mutex<Arc<Volume>>,
+    graph: Graph,
     /// The server whose bricks are crawled; `None` for all bricks.
     server: Option<Uuid>,
-    next: Mutex<CrawlTrigger>,
+    schedule: Mutex<Schedule>,
     triggered: Condvar,
     crawls: Mutex<BTreeMap<BrickPosition, History>>,
+}
+
+#[derive(Default)]
+struct Schedule {
+    next: CrawlTrigger,
+    /// Whether crawls may start.
+    is_on: bool,
+    is_crawling: bool,
+    has_ended: bool,
 }
 
 /// The crawl statistics of one brick.
@@ -81,54 +83,99 @@ fn counted(crawl: CrawlEvent, CrawlStats { healed, split, failed, .. }: CrawlSta
 }
 
 impl Healer {
-    pub fn new(volume: Arc<Volume>, server: Option<Uuid>) -> Self {
-        let (next, triggered, crawls) = Default::default();
-        Self { volume: volume.into(), server, next, triggered, crawls }
+    /// Starts the crawl loop, which is paused until [`Self::resume`].
+    ///
+    /// # Errors
+    /// If its thread cannot be started.
+    pub fn start(graph: Graph, server: Option<Uuid>) -> Result<Arc<Self>, DaemonError> {
+        let (schedule, triggered, crawls) = Default::default();
+        let healer: Arc<Self> = Arc::new(Self { graph, server, schedule, triggered, crawls });
+        let running: Arc<Self> = Arc::clone(&healer);
+        std::thread::Builder::new()
+            .name("healer".into())
+            .spawn(move || running.run())
+            .map_err(DaemonError::Threads)?;
+        Ok(healer)
     }
 
-    pub fn volume(&self) -> Arc<Volume> {
-        Arc::clone(&locked(&self.volume))
+    pub fn graph(&self) -> &Graph {
+        &self.graph
     }
 
-    /// Switches to a new graph and triggers an index crawl, since a new option such as
+    /// Switches to a new volfile and triggers an index crawl, since a new option such as
     /// `favorite-child-policy` may allow more heals.
-    pub fn change_volume(&self, volume: Arc<Volume>) {
-        *locked(&self.volume) = volume;
-        self.trigger(CrawlTrigger::Index);
+    ///
+    /// # Errors
+    /// If the volfile is unusable.
+    pub fn apply(&self, text: &str) -> Result<(), DaemonError> {
+        self.graph.apply(text).map(|()| self.trigger(CrawlTrigger::Index))
+    }
+
+    /// Lets crawls start. If they were paused, one starts at once.
+    pub fn resume(&self) {
+        if !std::mem::replace(&mut locked(&self.schedule).is_on, true) {
+            self.trigger(CrawlTrigger::Index);
+        }
+    }
+
+    /// Keeps further crawls from starting. Returns whether none is running either.
+    pub fn pause(&self) -> bool {
+        let mut schedule = locked(&self.schedule);
+        schedule.is_on = false;
+        !schedule.is_crawling
+    }
+
+    /// Disconnects from the bricks, which interrupts any crawl, and ends the crawl loop.
+    pub fn end(&self) {
+        locked(&self.schedule).has_ended = true;
+        self.triggered.notify_all();
+        self.graph.close();
     }
 
     fn trigger(&self, trigger: CrawlTrigger) {
-        let mut next = locked(&self.next);
-        *next = trigger.max(*next);
+        let mut schedule = locked(&self.schedule);
+        schedule.next = trigger.max(schedule.next);
         self.triggered.notify_all();
     }
 
-    /// Runs the crawl loop. Never returns.
-    pub fn run(&self, transport: &dyn Transport) {
-        let (mut pause, mut trigger) = (PAUSE_MIN, CrawlTrigger::Index);
-        loop {
-            let (epoch, volume) = (transport.epoch(), self.volume());
+    fn run(&self) {
+        let (mut pause, mut wait, mut epoch) = (PAUSE_MIN, Duration::ZERO, 0);
+        while let Some((trigger, volume)) = self.wait(wait, epoch) {
+            epoch = self.graph.epoch();
             let has_healed = self.crawl_all(&volume, trigger == CrawlTrigger::Full);
+            locked(&self.schedule).is_crawling = false;
             observe::refresh();
             let is_quiet = !has_healed && trigger == CrawlTrigger::Timeout;
             pause = if is_quiet { (pause * 2).min(volume.heal_timeout()) } else { PAUSE_MIN };
             // Healing a directory puts its new entries into the index.
-            trigger =
-                self.wait(if has_healed { Duration::ZERO } else { pause }, || transport.epoch() != epoch);
+            wait = if has_healed { Duration::ZERO } else { pause };
         }
     }
 
-    fn wait(&self, pause: Duration, have_connections_changed: impl Fn() -> bool) -> CrawlTrigger {
+    /// Waits until a crawl is triggered, `pause` has passed or the connections differ from those of `epoch`, and
+    /// records that the crawl begins. Returns `None` once the healer has ended.
+    fn wait(&self, pause: Duration, epoch: u64) -> Option<(CrawlTrigger, Arc<Volume>)> {
         let until = Instant::now() + pause;
-        let mut next = locked(&self.next);
-        while *next == CrawlTrigger::Timeout && Instant::now() < until {
-            if have_connections_changed() {
-                return CrawlTrigger::Index;
+        let mut schedule = locked(&self.schedule);
+        while !schedule.has_ended {
+            let Some(volume) = self.graph.volume().filter(|_| schedule.is_on) else {
+                schedule = self.triggered.wait(schedule).unwrap_or_else(PoisonError::into_inner);
+                continue;
+            };
+            if self.graph.epoch() != epoch {
+                schedule.next = schedule.next.max(CrawlTrigger::Index);
             }
-            next =
-                self.triggered.wait_timeout(next, CONNECTION_POLL).unwrap_or_else(PoisonError::into_inner).0;
+            if schedule.next != CrawlTrigger::Timeout || Instant::now() >= until {
+                schedule.is_crawling = true;
+                return Some((std::mem::take(&mut schedule.next), volume));
+            }
+            schedule = self
+                .triggered
+                .wait_timeout(schedule, CONNECTION_POLL)
+                .unwrap_or_else(PoisonError::into_inner)
+                .0;
         }
-        std::mem::take(&mut next)
+        None
     }
 
     /// This server's bricks whose replica sets have enough bricks connected to heal.
@@ -158,12 +205,19 @@ impl Healer {
         locked(&self.crawls).entry(brick).or_default().running = Some((crawl.clone(), Arc::clone(volume)));
         let BrickPosition { subvolume, replica } = brick;
         if let Err(why) = block_on(volume.heal(brick, is_full)) {
-            tracing::warn!(subvolume, member = replica, ?why, "{kind} crawl interrupted");
+            tracing::warn!(
+                volume = self.graph.name(),
+                subvolume,
+                member = replica,
+                ?why,
+                "{kind} crawl interrupted"
+            );
         }
         let stats @ CrawlStats { healed, split, failed, copied_bytes } = volume.heal_progress(brick);
         if stats != CrawlStats::default() {
             let took_ms = start.elapsed().as_millis();
             tracing::info!(
+                volume = self.graph.name(),
                 subvolume,
                 member = replica,
                 healed,
@@ -186,9 +240,9 @@ impl Healer {
         healed
     }
 
-    /// Builds the self-heal daemon's part of the entry for volume `name` in `lockstep status`, from its crawl
+    /// Builds the self-heal daemon's part of the volume's entry in `lockstep status`, from its crawl
     /// statistics.
-    pub fn report(&self, name: &str) -> Subject {
+    pub fn report(&self) -> Subject {
         let mut total = CrawlStats::default();
         // Replicas on one server find the same files.
         let mut split_by_set = BTreeMap::new();
@@ -202,7 +256,8 @@ impl Healer {
             }
         }
         total.split = split_by_set.values().sum();
-        let mut subject = Subject::new(Kind::Volume, name, "");
+        let mut subject = Subject::new(Kind::Volume, self.graph.name(), "");
+        self.graph.raise(&mut subject);
         if total.split > 0 {
             subject.raise(
                 &condition::VOLUME_SPLIT_BRAIN,
@@ -227,14 +282,18 @@ impl Healer {
         output
     }
 
-    fn execute(&self, input: &Dict<'_>) -> Result<Dict<'static>, Errno> {
+    /// Executes one of `glusterd`'s heal commands.
+    ///
+    /// # Errors
+    /// If the command is unknown, or no replica set has enough bricks connected.
+    pub fn execute(&self, input: &Dict<'_>) -> Result<Dict<'static>, Errno> {
         let trigger = match HealOp::of(input).ok_or(Errno::OPNOTSUPP)? {
             HealOp::Statistics => return Ok(self.statistics()),
             HealOp::Index => CrawlTrigger::Index,
             HealOp::Full => CrawlTrigger::Full,
         };
         let until = Instant::now() + CONNECT_TIMEOUT;
-        while self.bricks(&self.volume()).is_empty() {
+        while self.graph.volume().is_none_or(|volume| self.bricks(&volume).is_empty()) {
             if Instant::now() > until {
                 return Err(Errno::NOTCONN);
             }
@@ -243,35 +302,4 @@ impl Healer {
         self.trigger(trigger);
         Ok(Dict::default())
     }
-}
-
-impl Service for Healer {
-    type Session = ();
-
-    fn connected(&self, _: &Connection<()>) {}
-
-    fn call(&self, _: &Arc<Connection<()>>, call: &Call<'_>, mut from: Reader<'_>) -> Outcome {
-        let (number, version, procedure) = call.procedure;
-        if (number, version) != program::BRICK || Brick::of(procedure) != Some(Brick::XlatorOp) {
-            return Outcome::Rejected(AcceptError::Procedure);
-        }
-        let request = match BrickOp::read(&mut from) {
-            Ok(request) => request,
-            Err(error) => return Outcome::ProtocolViolation(error.to_string()),
-        };
-        let reply = match self.execute(&Dict::deserialize(&request.input).unwrap_or_default()) {
-            Ok(output) => BrickOpReply { output: output.serialize().into(), ..BrickOpReply::default() },
-            Err(errno) => BrickOpReply {
-                result: -1,
-                errno: errno.raw_os_error(),
-                error: errno.to_string().into_bytes().into(),
-                ..BrickOpReply::default()
-            },
-        };
-        let mut results = Vec::new();
-        reply.write(&mut results);
-        Outcome::Reply(results, Vec::new())
-    }
-
-    fn disconnected(&self, _: &Connection<()>) {}
 }
