@@ -50,6 +50,10 @@ impl Kind {
             ["glustershd", ..] => Self::SelfHeal,
             ["quotad", ..] => Self::Quota,
             ["gluster-quota", rest @ ..] if !rest.contains(&"query") => Self::Quota,
+            // Its first brick may have left it.
+            ["glusterfsd", rest @ ..] if rest.contains(&"--brick-mux") => {
+                Self::Brick("process (shared)".into())
+            }
             ["glusterfsd", rest @ ..] => {
                 let volfile = rest.iter().find_map(|word| word.strip_suffix(".vol")?.rsplit('/').next());
                 Self::Brick(volfile.unwrap_or_default().to_owned())

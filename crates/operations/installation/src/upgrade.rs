@@ -117,7 +117,10 @@ fn upgrade(daemon: &Daemon, with_bricks: bool) -> anyhow::Result<()> {
         Kind::Monitor(_) => {
             systemctl(&["restart", &daemon.service().context("it is not a systemd service")?])?;
         }
-        Kind::Brick(_) if with_bricks => brick::restart(daemon.pid)?,
+        Kind::Brick(_) if with_bricks => {
+            // The successor of a shared process need not be one, and `restart` has seen each brick run again.
+            return brick::restart(daemon.pid).and_then(|()| daemon.wait_for_exit());
+        }
         Kind::Brick(_) => bail!("its replicas on other servers must stay up while it restarts"),
         Kind::Rebalance => bail!("it is moving files"),
         Kind::Cluster => bail!("a restart stops this node's resources and gives up its locks"),

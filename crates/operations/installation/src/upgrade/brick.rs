@@ -31,9 +31,9 @@ fn processes(volume: &Volume) -> anyhow::Result<Vec<ProcessStatus>> {
     }
 }
 
-/// Finds the brick that the local process `pid` serves. Returns its volume, its index in the volume, and its
-/// number of clients.
-fn find(pid: u32) -> anyhow::Result<(Volume, usize, usize)> {
+/// Finds the bricks that the local process `pid` serves. Returns for each its volume, its index in the volume, and
+/// its number of clients.
+fn find(pid: u32) -> anyhow::Result<Vec<(Volume, usize, usize)>> {
     let Response::Volumes(volumes) = call_glusterd(&Request::Volumes)? else {
         bail!("glusterd does not list volumes")
     };
@@ -41,15 +41,16 @@ fn find(pid: u32) -> anyhow::Result<(Volume, usize, usize)> {
     let arguments = std::fs::read_to_string(format!("/proc/{pid}/cmdline"))?;
     let is_it =
         |other: &ProcessStatus| other.pid == Some(pid) && arguments.contains(&other.server.to_string());
+    let mut found = Vec::new();
     for volume in volumes.into_iter().filter(|volume| volume.state == VolumeState::Started) {
-        if let Some(process) = processes(&volume)?.into_iter().find(is_it)
-            && let Some(index) =
-                volume.bricks.iter().position(|brick| process.role == ProcessRole::Brick(brick.into()))
-        {
-            return Ok((volume, index, process.clients.len()));
+        for process in processes(&volume)?.into_iter().filter(is_it) {
+            let index =
+                volume.bricks.iter().position(|brick| process.role == ProcessRole::Brick(brick.into()));
+            found.extend(index.map(|index| (volume.clone(), index, process.clients.len())));
         }
     }
-    bail!("glusterd does not manage it")
+    ensure!(!found.is_empty(), "glusterd does not manage it");
+    Ok(found)
 }
 
 /// Whether clients can still write while the brick with this index is down (`afr_has_quorum`). `set` holds
@@ -66,10 +67,15 @@ fn is_dispensable(set: &[(String, String)], replicas: u32, index: usize) -> bool
     replicas > needed
 }
 
-/// Restarts the brick that process `pid` serves. Returns when its clients have reconnected and it is healed,
-/// so that a replica may be restarted next.
+/// Restarts the bricks that process `pid` serves, one at a time. One that fails does not keep back the others.
 pub fn restart(pid: u32) -> anyhow::Result<()> {
-    let (volume, index, clients) = find(pid)?;
+    let outcomes: Vec<anyhow::Result<()>> =
+        find(pid)?.iter().map(|(volume, index, clients)| restart_brick(volume, *index, *clients)).collect();
+    outcomes.into_iter().collect()
+}
+
+/// Returns when the brick's clients have reconnected and it is healed, so that a replica may be restarted next.
+fn restart_brick(volume: &Volume, index: usize, clients: usize) -> anyhow::Result<()> {
     let brick = BrickSpec::from(&volume.bricks[index]);
     let can_write: bool = match volume.disperse_quorum() {
         Some(needed) => needed < volume.geometry.set_size(),
@@ -86,7 +92,7 @@ pub fn restart(pid: u32) -> anyhow::Result<()> {
     })?;
     let (role, restarted) = (ProcessRole::Brick(brick), Instant::now());
     retry(|| {
-        let processes = processes(&volume)?;
+        let processes = processes(volume)?;
         let is_back =
             processes.iter().any(|process| process.role == role && process.clients.len() >= clients);
         ensure!(is_back || restarted.elapsed() > RECONNECT_TIMEOUT, "clients have not reconnected");
