@@ -19,7 +19,10 @@ pub use geometry::{DATA_BRICKS_MAX, Geometry};
 pub use gluster_conf::Refusal;
 pub use protocol::{BrickSpec, HealFeature, Implementation, Request, Response, control_socket};
 pub use statistics::{BrickStatistics, StatisticsQuery, TopFile};
-pub use status::{BrickTable, ClientStatus, DiskStatus, PeerStatus, ProcessRole, ProcessStatus, TableValues};
+pub use status::{
+    BrickTable, ClientStatus, DiskStatus, PEER_IN_CLUSTER, PeerStatus, ProcessRole, ProcessStatus,
+    TableValues,
+};
 pub use volume::{
     Brick, PROFILE_OPTIONS, THIN_ARBITER_SETS_MAX, Volume, VolumeState, default_options, volume_type,
 };

@@ -203,6 +203,8 @@ pub enum Request {
     },
     /// `system:: getwd`: returns glusterd's working directory.
     WorkingDirectory,
+    /// `system:: uuid reset`: makes `glusterd` restart with a new UUID.
+    ResetIdentity,
     /// `system:: getspec`: returns a volume's client volfile.
     Volfile { volume: String },
     /// Returns all volumes, for `volume info`, `volume list` and `volume get`.

@@ -14,6 +14,33 @@ pub struct PeerStatus {
     pub names: Vec<String>,
     /// Whether the responding server can reach the peer.
     pub is_connected: bool,
+    /// For a server that GlusterFS's store lists but that is not in the pool, its `glusterd_friend_sm_state_t`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unjoined_state: Option<u32>,
+}
+
+/// The state of a member of the pool (`GD_FRIEND_STATE_BEFRIENDED`).
+pub const PEER_IN_CLUSTER: u32 = 3;
+
+impl PeerStatus {
+    /// The number and the name of the peer's state in GlusterFS.
+    pub fn state(&self) -> (u32, &'static str) {
+        const NAMES: [&str; 11] = [
+            "Establishing Connection",
+            "Probe Sent to Peer",
+            "Probe Received from Peer",
+            "Peer in Cluster",
+            "Accepted peer request",
+            "Sent and Received peer request",
+            "Peer Rejected",
+            "Peer detach in progress",
+            "Probe Received from peer",
+            "Connected to Peer",
+            "Peer is connected and Accepted",
+        ];
+        let number: u32 = self.unjoined_state.unwrap_or(PEER_IN_CLUSTER);
+        (number, NAMES.get(number as usize).unwrap_or(&"Invalid State"))
+    }
 }
 
 /// The kind of process in a row of `volume status`.

@@ -20,9 +20,6 @@ const DISPERSE_OP_VERSION: u32 = 30_600;
 const THIN_ARBITER_COUNT: &str = "thin_arbiter_count";
 const THIN_ARBITER_BRICK: &str = "ta-brick-0";
 
-/// The peer state "Peer in Cluster" (`GD_FRIEND_STATE_BEFRIENDED`).
-const BEFRIENDED: u32 = 3;
-
 /// Generates `glusterd.info`, which holds this server's UUID.
 pub fn identity(id: Uuid) -> StoreFile {
     let mut file = StoreFile::default();
@@ -35,27 +32,24 @@ pub fn identity(id: Uuid) -> StoreFile {
 pub fn peer(peer: &Peer) -> StoreFile {
     let mut file = StoreFile::default();
     file.push("uuid", peer.id);
-    file.push("state", BEFRIENDED);
+    file.push("state", gluster_api::PEER_IN_CLUSTER);
     for (number, name) in (1..).zip(&peer.names) {
         file.push(format!("hostname{number}"), name);
     }
     file
 }
 
-/// Parses `peers/UUID`.
+/// Parses `peers/UUID` into the server and its state.
 ///
 /// # Errors
-/// If the UUID is missing, or the peer is not in the state "Peer in Cluster".
-pub fn read_peer(file: &StoreFile) -> Result<Peer, Refusal> {
+/// If the UUID or the state is missing.
+pub fn read_peer(file: &StoreFile) -> Result<(Peer, u32), Refusal> {
     let id = file.get("uuid").and_then(|id| Uuid::try_parse(id).ok());
     let id = id.ok_or_else(|| Refusal("`uuid=` is missing or is not a UUID".into()))?;
-    if file.get("state").and_then(|state| state.parse().ok()) != Some(BEFRIENDED) {
-        return Refusal::new(format!(
-            "the server is not in the state 'Peer in Cluster' ({BEFRIENDED}): finish probing it, or detach it"
-        ));
-    }
+    let state: Option<u32> = file.get("state").and_then(|state| state.parse().ok());
+    let state: u32 = state.ok_or_else(|| Refusal("`state=` is missing or is not a number".into()))?;
     let names = file.0.iter().filter(|(key, _)| key.starts_with("hostname")).map(|(_, name)| name.clone());
-    Ok(Peer { id, names: names.collect() })
+    Ok((Peer { id, names: names.collect() }, state))
 }
 
 /// The key in glusterd's `options` file whose value counts the changes to that file.

@@ -18,7 +18,10 @@ mod daemon;
 mod detached;
 mod disks;
 mod healing;
+mod history;
 mod holding;
+mod hooks;
+mod identity;
 mod local_user;
 mod management_tls;
 mod membership;
@@ -42,6 +45,7 @@ mod replicas;
 mod report;
 mod resolve;
 mod roles;
+mod self_heal_daemon;
 mod server;
 mod server_quorum;
 mod service;
@@ -69,6 +73,7 @@ use anyhow::{Context, bail};
 use clap::{CommandFactory, Parser};
 use tracing::level_filters::LevelFilter;
 
+use daemon::Ending;
 use management_tls::ManagementTls;
 use settings::Settings;
 
@@ -125,7 +130,17 @@ pub fn glusterd(args: Vec<OsString>) -> ExitCode {
     let outcome = Settings::read(&arguments.volfile, &arguments.options).and_then(|mut settings| {
         settings.tls =
             ManagementTls::read(&settings.tls_options, &settings.directory, arguments.secure_mgmt)?;
-        if arguments.no_daemon { daemon::serve(&arguments, settings) } else { daemonize(&args, &settings) }
+        if !arguments.no_daemon {
+            return daemonize(&args, &settings);
+        }
+        let program: PathBuf = std::env::current_exe()?;
+        match daemon::serve(&arguments, settings)? {
+            Ending::Exit => Ok(()),
+            Ending::Restart => {
+                logging::flush();
+                Err(Command::new(program).arg0("glusterd").args(&args).exec()).context("cannot restart")
+            }
+        }
     });
     match outcome {
         Ok(()) => ExitCode::SUCCESS,

@@ -93,6 +93,7 @@ fn command(gluster: &Cli, words: &[&str]) -> Result<String, Failure> {
             request_text(gluster, &Request::Volfile { volume: (*name).to_owned() })
         }
         ["system::", "uuid", "get"] => peer::own_id(gluster),
+        ["system::", "uuid", "reset"] => peer::reset_own_id(gluster),
         _ => Err(usage_error()),
     }
 }

@@ -1,9 +1,16 @@
 //! The `gluster peer` and `gluster pool` commands.
 
+use std::time::{Duration, Instant};
+
 use gluster_api::{PeerStatus, Request, Response};
 
 use crate::session::{Cli, Failure, unexpected_response, usage_error};
 use crate::{syntax, text, xml};
+
+/// How long `glusterd` may take to restart with a new UUID.
+const RESTART_TIMEOUT: Duration = Duration::from_secs(30);
+
+const RESTART_POLL: Duration = Duration::from_millis(50);
 
 /// Runs a `peer` subcommand and returns its output.
 ///
@@ -64,6 +71,29 @@ pub fn own_id(gluster: &Cli) -> Result<String, Failure> {
     } else {
         format!("UUID: {own}\n")
     })
+}
+
+/// `system:: uuid reset`: returns once `glusterd` runs with a new UUID.
+///
+/// # Errors
+/// If the server has volumes or peers, or `glusterd` does not return.
+pub fn reset_own_id(gluster: &Cli) -> Result<String, Failure> {
+    gluster.confirm("Resetting uuid changes the uuid of local glusterd. Do you want to continue?")?;
+    let old: String = own_id(gluster)?;
+    let mut refusal: Option<String> =
+        gluster.execute(&Request::ResetIdentity)?.err().map(|refusal| refusal.0);
+    let until: Instant = Instant::now() + RESTART_TIMEOUT;
+    while refusal.is_none() && !own_id(gluster).is_ok_and(|new| new != old) {
+        refusal =
+            (Instant::now() > until).then(|| "glusterd has not returned with a new uuid: see its log".into());
+        std::thread::sleep(RESTART_POLL);
+    }
+    match refusal {
+        Some(reason) if gluster.options.is_xml => Ok(xml::message(false, &reason)),
+        Some(reason) => Err(Failure::Refused(reason)),
+        None if gluster.options.is_xml => Ok(xml::done(Vec::new())),
+        None => Ok("resetting the peer uuid has been successful\n".into()),
+    }
 }
 
 /// `pool list`: prints all servers, including this one.

@@ -133,6 +133,7 @@ const UNLISTED: &[(&str, &str)] = &[
     ("system:: getwd", ""),
     ("system:: getspec <VOLNAME>", ""),
     ("system:: uuid get", ""),
+    ("system:: uuid reset", ""),
     // The usage error of any `volume quota` command shows all of them.
     (
         "volume quota <VOLNAME> {enable|disable|list [<path> ...]| list-objects [<path> ...] | remove <path>| \

@@ -73,7 +73,8 @@ pub fn peers(peers: &[PeerStatus]) -> String {
     for peer in peers {
         let connected = if peer.is_connected { "Connected" } else { "Disconnected" };
         let name = peer.names.first().map_or("", String::as_str);
-        let _ = writeln!(text, "\nHostname: {name}\nUuid: {}\nState: Peer in Cluster ({connected})", peer.id);
+        let _ =
+            writeln!(text, "\nHostname: {name}\nUuid: {}\nState: {} ({connected})", peer.id, peer.state().1);
         if peer.names.len() > 1 {
             let _ = writeln!(text, "Other names:\n{}", peer.names[1..].join("\n"));
         }

@@ -253,8 +253,8 @@ pub fn peers(peers: &[PeerStatus], is_pool: bool) -> String {
                 text("hostname", peer.names.first().map_or("localhost", String::as_str)),
                 group("hostnames", names),
                 text("connected", u8::from(peer.is_connected)),
-                text("state", 3),
-                text("stateStr", "Peer in Cluster"),
+                text("state", peer.state().0),
+                text("stateStr", peer.state().1),
             ],
         )
     });

@@ -47,8 +47,12 @@ fn volume() -> Volume {
 }
 
 fn peers() -> Vec<PeerStatus> {
-    let peer =
-        |number: usize| PeerStatus { id: id(SERVERS[number]), names: vec![host(number)], is_connected: true };
+    let peer = |number: usize| PeerStatus {
+        id: id(SERVERS[number]),
+        names: vec![host(number)],
+        is_connected: true,
+        unjoined_state: None,
+    };
     [1, 2, 3, 0].map(peer).to_vec()
 }
 

@@ -4,6 +4,7 @@
 use crate::capture;
 
 use gluster_api::Volume;
+use gluster_api::rebalance::{NodeState, RebalanceMode, TaskStatus};
 use gluster_conf::options::Release::V10;
 use gluster_engine::pool::{Change, NewBrick, NewVolume, Peer, Pool};
 use gluster_engine::store::{self, LocalBrickInfo};
@@ -118,10 +119,10 @@ fn store_files_round_trip() {
 fn peer_and_option_files_round_trip() {
     let (mut pool, _) = web_data();
     let peer = &pool.peers[1];
-    assert_eq!(store::read_peer(&store::peer(peer)).as_ref(), Ok(peer));
+    assert_eq!(store::read_peer(&store::peer(peer)), Ok((peer.clone(), gluster_api::PEER_IN_CLUSTER)));
     let mut unknown = store::peer(peer);
     unknown.0[1].1 = "4".into();
-    assert!(store::read_peer(&unknown).is_err_and(|refusal| refusal.0.contains("Peer in Cluster")));
+    assert_eq!(store::read_peer(&unknown), Ok((peer.clone(), 4)));
     // The `options` file of a server with `cluster.server-quorum-ratio` set.
     let text = "global-option-version=1\ncluster.server-quorum-ratio=60\n";
     let set = |value: &str| Change::Set {
@@ -195,7 +196,16 @@ fn add_brick_and_replace_brick_keep_brick_ids() {
         old: "gluster-01-servers:/exports/glusterlv00".into(),
         new: bricks(3..4, "/new").remove(0),
     };
+    let rebalance =
+        Change::StartRebalance { volume: "webData".into(), id: Uuid::max(), mode: RebalanceMode::Migrate };
+    pool.apply(&rebalance).expect("a rebalance");
+    let status = |pool: &Pool| {
+        let done = NodeState { id: Uuid::max(), status: TaskStatus::Completed, ..NodeState::default() };
+        NodeState::current(&pool.volumes[0], id(SERVERS[0]), done).describe().1
+    };
+    assert_eq!(status(&pool), "completed");
     pool.apply(&replace).expect("replaced");
+    assert_eq!(status(&pool), "reset due to replace-brick");
     assert_eq!(pool.volumes[0].bricks[1].to_string(), "gluster-03-servers:/new");
     assert_eq!(
         ids(&pool),

@@ -1,6 +1,7 @@
 //! Sends management requests (`GD_BRICK_PROGRAM`) to bricks and self-heal daemons, Lockstep's or GlusterFS's,
 //! on their Unix sockets.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
@@ -34,6 +35,7 @@ pub fn heal(socket: &Path, volume: &Volume, sets: &[u32], op: HealOp) -> io::Res
         input.push(format!("xl-{index}").into_bytes(), Value::text(&translator));
         input.push(translator.into_bytes(), Value::Int(i64::from(*set)));
     }
+    input.push(&b"volname"[..], Value::text(&volume.name));
     input.push(&b"count"[..], Value::Int(sets.len() as i64));
     input.push(&b"xl-op"[..], Value::Int(op as i64));
     call(socket, Brick::XlatorOp, "", &input)
@@ -76,12 +78,33 @@ fn status(socket: &Path, brick: &str, subject: i64) -> io::Result<Vec<u8>> {
     call(socket, Brick::Status, brick, &input)
 }
 
-/// Makes the process at `socket`, which serves several bricks, stop serving one.
+/// Makes Lockstep's shared process at `socket` serve another brick.
 ///
 /// # Errors
 /// If the process does not reply, or rejects the request.
-pub fn detach(socket: &Path, brick: &str) -> io::Result<()> {
-    call(socket, Brick::Terminate, brick, &Dict::default()).map(drop)
+pub fn attach(socket: &Path, volfile: &Path, pid_file: &Path) -> io::Result<()> {
+    let input = Dict::from_iter([(&b"pidfile"[..], Value::text(pid_file.as_os_str().as_encoded_bytes()))]);
+    call(socket, Brick::Attach, &volfile.to_string_lossy(), &input).map(drop)
+}
+
+/// Makes the process at `socket`, which serves several bricks, stop serving one. Returns whether it says that this
+/// was its last.
+///
+/// # Errors
+/// If the process does not reply, or rejects the request.
+pub fn detach(socket: &Path, brick: &str) -> io::Result<bool> {
+    let output: Vec<u8> = call(socket, Brick::Terminate, brick, &Dict::default())?;
+    Ok(Dict::deserialize(&output).is_ok_and(|output| output.number("bricks-left") == Some(0)))
+}
+
+/// Tells the shared self-heal daemon at `socket` to connect to the volumes that have these names, and to no others.
+/// It heals those that are paired with `true`.
+///
+/// # Errors
+/// If the daemon does not reply, or rejects the request.
+pub fn assign_volumes(socket: &Path, volumes: &BTreeMap<String, bool>) -> io::Result<()> {
+    let pairs = volumes.iter().map(|(name, is_healed)| (name.as_bytes(), Value::Int(i64::from(*is_healed))));
+    call(socket, Brick::SvcAttach, "", &Dict::from_iter(pairs)).map(drop)
 }
 
 /// Makes the Lockstep brick at `socket` clear the `locks` of an inode. Returns its summary.

@@ -4,11 +4,35 @@
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::Path;
 
-use gluster_api::{Refusal, Volume};
+use gluster_api::{Brick, Refusal, Volume};
 use gluster_format::brick::{GFID, VOLUME_ID};
 use rustix::fs::XattrFlags;
 use rustix::io::Errno;
 use uuid::Uuid;
+
+/// The directories that a brick needs, relative to its root. It creates those that are missing.
+const INTERNAL_DIRECTORIES: [&str; 6] = [
+    ".glusterfs",
+    ".glusterfs/indices",
+    ".glusterfs/indices/xattrop",
+    ".glusterfs/indices/dirty",
+    ".glusterfs/indices/entry-changes",
+    ".glusterfs/unlink",
+];
+
+/// Checks, before a volume is started, that nothing has taken the place of a directory that the brick needs.
+///
+/// # Errors
+/// If something has, so that the brick could not start.
+pub fn check_internal_directories(brick: &Brick) -> Result<(), Refusal> {
+    let mut paths = INTERNAL_DIRECTORIES.iter().map(|name| Path::new(&brick.path).join(name));
+    match paths.find(|path| path.exists() && !path.is_dir()) {
+        Some(path) => {
+            Refusal::new(format!("Brick {brick} cannot start: {} is not a directory", path.display()))
+        }
+        None => Ok(()),
+    }
+}
 
 /// Makes `path` a brick directory: creates it if needed, checks that it is suitable, and sets its volume-id
 /// xattr.
@@ -168,4 +192,21 @@ pub fn check_marks(volume: &Volume, server: Uuid) -> Result<(), Refusal> {
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_in_the_place_of_an_internal_directory_is_named() {
+        let root = tempfile::tempdir().expect("a temporary directory");
+        let path: String = root.path().display().to_string();
+        let brick = Brick { server: Uuid::nil(), host: "a".into(), path, id: String::new() };
+        std::fs::create_dir(root.path().join(".glusterfs")).expect("a directory");
+        check_internal_directories(&brick).expect("the brick creates the missing ones");
+        std::fs::write(root.path().join(".glusterfs/indices"), "").expect("a file");
+        let refusal: Refusal = check_internal_directories(&brick).expect_err("it cannot start");
+        assert!(refusal.0.ends_with(".glusterfs/indices is not a directory"), "{refusal}");
+    }
 }

@@ -9,9 +9,9 @@ use uuid::Uuid;
 
 use super::peers::{PeerReply, PeerRequest};
 use super::replicas::DataLoss;
-use super::resolve;
 use super::server::Glusterd;
 use super::signals::BrickSignal;
+use super::{history, resolve};
 
 /// How long a `gluster` command waits for bricks to start or stop, or for this server's files and processes
 /// to match a new configuration.
@@ -28,16 +28,22 @@ pub enum Phase {
 }
 
 impl Glusterd {
-    /// Executes a CLI request. Logs every request that needs more than the view role.
-    pub fn handle_command(&self, request: Request) -> Response {
-        if super::roles::required(&request) > control::Role::View {
+    /// Executes a CLI request from the process `pid`. Logs every request that needs more than the view role.
+    pub fn handle_command(&self, pid: u32, request: Request) -> Response {
+        let command: Option<String> = (super::roles::required(&request) > control::Role::View).then(|| {
             tracing::info!("{request:?}");
-        }
-        let outcome = self.execute(request, DataLoss::Refused);
-        outcome.unwrap_or_else(|refusal| {
+            history::command(pid, &request)
+        });
+        let response: Response = self.execute(request, DataLoss::Refused).unwrap_or_else(|refusal| {
             tracing::info!("refused: {refusal}");
             Response::Refused(refusal)
-        })
+        });
+        if let Some(Err(error)) =
+            command.map(|command| history::record(&self.settings.logs, &command, &response))
+        {
+            tracing::warn!("cannot write cmd_history.log: {error}");
+        }
+        response
     }
 
     fn execute(&self, request: Request, loss: DataLoss) -> Result<Response, Refusal> {
@@ -55,7 +61,8 @@ impl Glusterd {
             Request::SwitchBrick { brick, implementation, force } => {
                 self.switch_brick(&pool, &brick, implementation, force)?
             }
-            Request::Peers => return Ok(Response::Peers(self.peers())),
+            Request::ResetIdentity => self.request_new_identity(&pool)?,
+            Request::Peers => return Ok(Response::Peers([self.unjoined_peers(), self.peers()].concat())),
             Request::Volumes => {
                 let mut volumes = pool.volumes.clone();
                 // Users with the view role get this response, and no tool needs the bricks' credentials.

@@ -2,6 +2,7 @@
 
 use std::net::TcpListener;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::sync::mpsc::channel;
 
 use anyhow::{Context, bail};
@@ -10,6 +11,7 @@ use signal_hook::iterator::Signals;
 use uuid::Uuid;
 
 use super::consensus::{Consensus, RaftStorage};
+use super::hooks::Hooks;
 use super::peers::Secret;
 use super::processes::Processes;
 use super::server::{DaemonHost, Glusterd};
@@ -17,7 +19,7 @@ use super::service::ManagementService;
 use super::settings::Settings;
 use super::{
     Arguments, peer_monitor, quota_daemon, raft_log_path, rebalance_processes, reconciler, rejoining, roles,
-    secret_path, server_quorum, takeover,
+    secret_path, self_heal_daemon, server_quorum, takeover,
 };
 use gluster_rpc::{Listener, Server};
 
@@ -25,8 +27,15 @@ use gluster_rpc::{Listener, Server};
 /// disks.
 const THREADS: usize = 8;
 
+/// What the process does once `glusterd` has stopped.
+pub(super) enum Ending {
+    Exit,
+    /// It runs `glusterd` again, with a new UUID.
+    Restart,
+}
+
 /// Runs `glusterd` in the foreground until SIGTERM or SIGINT.
-pub(super) fn serve(arguments: &Arguments, settings: Settings) -> anyhow::Result<()> {
+pub(super) fn serve(arguments: &Arguments, settings: Settings) -> anyhow::Result<Ending> {
     let log_file = arguments.log_file.clone().unwrap_or_else(|| settings.logs.join("glusterd.log"));
     logging::Log::new("glusterd").file(Some(&log_file)).level(arguments.log_level).start()?;
     crate::abort_on_panic();
@@ -46,11 +55,14 @@ pub(super) fn serve(arguments: &Arguments, settings: Settings) -> anyhow::Result
 
     let (committed, committed_receiver) = channel();
     let processes = Processes::new(settings.clone())?;
+    let hooks =
+        Hooks::start(&settings.directory).context("cannot create the directories of the hook scripts")?;
     let glusterd = Arc::new(Glusterd::new(settings, id, secret, processes, committed));
     glusterd.set_consensus(Consensus::start(storage, DaemonHost(Arc::clone(&glusterd)))?);
-    spawn("reconciler", &glusterd, move |glusterd| reconciler::run(glusterd, &committed_receiver))?;
+    spawn("reconciler", &glusterd, move |glusterd| reconciler::run(glusterd, &committed_receiver, &hooks))?;
     spawn("rebalance", &glusterd, rebalance_processes::supervise)?;
     spawn("quota", &glusterd, quota_daemon::supervise)?;
+    spawn("self-heal", &glusterd, self_heal_daemon::supervise)?;
     let observed = Arc::clone(&glusterd);
     let _registration = observe::serve(observe::Program::Glusterd, "", move || observed.report());
     spawn("peer-monitor", &glusterd, peer_monitor::run)?;
@@ -74,11 +86,17 @@ pub(super) fn serve(arguments: &Arguments, settings: Settings) -> anyhow::Result
     });
     std::thread::scope(|scope| {
         scope.spawn(|| server.run(THREADS));
-        control.serve_with_roles(roles::required, |_peer, request| glusterd.handle_command(request))
+        control.serve_with_roles(roles::required, |peer, request| glusterd.handle_command(peer.pid, request))
     })?;
     glusterd.consensus().end();
+    if glusterd.wants_new_identity.load(Ordering::Acquire) {
+        if let Err(error) = glusterd.store_new_identity() {
+            tracing::error!("cannot reset the UUID: {error:#}");
+        }
+        return Ok(Ending::Restart);
+    }
     tracing::info!("exiting; bricks keep running");
-    Ok(())
+    Ok(Ending::Exit)
 }
 
 /// Loads the Raft log that holds the pool's configuration, and the pool's shared secret. A server that is not

@@ -103,7 +103,7 @@ impl Glusterd {
     }
 
     fn call_self_heal_daemon(&self, volume: &Volume, sets: &[u32], op: HealOp) -> Result<Vec<u8>, Refusal> {
-        let socket = self.settings.self_heal_paths(volume).1;
+        let socket = self.self_heal_socket(volume);
         brick_ops::heal(&socket, volume, sets, op)
             .map_err(|error| Refusal(format!("{}: {error}", socket.display())))
     }

@@ -44,6 +44,7 @@ impl Glusterd {
     pub(super) fn check_adoptable(&self, pool: &Pool) -> Result<(), Refusal> {
         let own = pool.findings().into_iter().chain(self.server_findings());
         let mut lines: Vec<String> = own.map(|finding| finding.setting.to_string()).collect();
+        lines.extend(super::takeover::peer_problems(&self.settings));
         for volume in &pool.volumes {
             let named = |finding: Finding| format!("volume {}: {}", volume.name, finding.setting);
             lines.extend(volume.findings().into_iter().map(named));

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 use std::net::IpAddr;
 
-use gluster_api::{PeerStatus, Refusal};
+use gluster_api::{PEER_IN_CLUSTER, PeerStatus, Refusal};
 use gluster_engine::pool::{Change, Peer};
 use uuid::Uuid;
 
@@ -11,7 +11,7 @@ use super::adoption::volumes_digest;
 use super::consensus::{RaftStorage, raft_id};
 use super::peers::{self, Invitation, InvitationReply, PeerReply, PeerRequest, Secret};
 use super::server::Glusterd;
-use super::{raft_log_path, resolve};
+use super::{raft_log_path, resolve, takeover};
 
 impl Glusterd {
     /// `peer probe`: adds a server to the pool. Returns a remark for the CLI if there is one.
@@ -109,6 +109,9 @@ impl Glusterd {
         if is_adopted && let found @ [_, ..] = &self.server_findings()[..] {
             return InvitationReply::Refused(Refusal(gluster_conf::findings::lines(found)));
         }
+        if is_adopted && let problems @ [_, ..] = &takeover::peer_problems(&self.settings)[..] {
+            return InvitationReply::Refused(Refusal(problems.join("\n")));
+        }
         if let Some(address) = from {
             self.address_book.record(raft_id(invitation.from), address.to_canonical());
         }
@@ -189,10 +192,27 @@ impl Glusterd {
                 id: peer.id,
                 names: peer.names.clone(),
                 is_connected: peer.id == self.id || connected.contains(&peer.id),
+                unjoined_state: None,
             })
             .collect();
         peers.sort_by_key(|peer| peer.id == self.id);
         peers
+    }
+
+    /// The servers that GlusterFS's store lists although they are not in the pool, until it is adopted.
+    pub(super) fn unjoined_peers(&self) -> Vec<PeerStatus> {
+        if self.consensus().is_member() {
+            return Vec::new();
+        }
+        let files = takeover::peer_files(&self.settings).into_iter().filter_map(|(_, read)| read.ok());
+        let unjoined = files.filter(|(_, state)| *state != PEER_IN_CLUSTER);
+        let status = |(peer, state): (Peer, u32)| PeerStatus {
+            id: peer.id,
+            names: peer.names,
+            is_connected: false,
+            unjoined_state: Some(state),
+        };
+        unjoined.map(status).collect()
     }
 
     /// Sends a request to several servers in parallel and collects the results.

@@ -75,7 +75,7 @@ impl Glusterd {
             pending_heals: None,
         };
         if volume.wants_self_heal() && !processes.is_empty() {
-            processes.push(daemon(ProcessRole::SelfHeal, self.processes.self_heal_pid(volume)));
+            processes.push(daemon(ProcessRole::SelfHeal, self.self_heal_pid(volume)));
         }
         if volume.wants_quota_daemon() {
             processes.push(daemon(ProcessRole::Quota, self.quota_daemon_pid()));
@@ -105,7 +105,10 @@ impl Glusterd {
             }
             PeerRequest::CheckBricks { volume } => {
                 self.await_volume(&volume);
-                done(self.pool().volume(&volume).and_then(|volume| brick_path::check_marks(volume, self.id)))
+                done(self.pool().volume(&volume).and_then(|volume| {
+                    brick_path::check_marks(volume, self.id)?;
+                    self.local_bricks(volume).try_for_each(brick_path::check_internal_directories)
+                }))
             }
             PeerRequest::CheckTrashName { volume, name } => done(
                 self.pool().volume(&volume).and_then(|volume| self.check_local_trash_name(volume, &name)),

@@ -1,4 +1,4 @@
-//! Starts and stops this server's brick processes and self-heal daemons. They outlive `glusterd`, which
+//! Starts and stops this server's brick processes. They outlive `glusterd`, which
 //! tracks them only through pid files at the paths that GlusterFS 10.3 uses.
 
 use std::fs::{self, File};
@@ -11,18 +11,22 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use gluster_api::{Brick, Implementation, Volume};
+use gluster_api::{Brick, Implementation};
 use rustix::process::{Pid, Signal};
 use uuid::Uuid;
 
+use super::brick_ops;
 use super::detached::{find_process, reap, spawn_detached, terminate};
-use super::multiplexing;
+use super::multiplexing::{self, Attached};
 use super::settings::{Settings, brick_volfile_id};
 
 /// How long a brick may take to start listening.
 const START_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The interval at which a starting brick's port is probed.
+/// How long a brick may take to leave a shared process.
+const DETACH_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// The interval at which a starting or leaving brick is checked.
 const POLL: Duration = Duration::from_millis(20);
 
 /// The path of GlusterFS's `glusterfsd` on Debian and Red Hat.
@@ -38,11 +42,11 @@ pub struct BrickProcess {
     /// The TCP port on which the brick listens.
     pub port: u16,
     pub implementation: Implementation,
-    /// The process is GlusterFS's, and can serve other bricks too (`cluster.brick-multiplex`).
+    /// The process can serve other bricks too (`cluster.brick-multiplex`).
     pub is_shared: bool,
 }
 
-/// Manages this server's brick processes and self-heal daemons. All its state is in pid files.
+/// Manages this server's brick processes. All its state is in pid files.
 #[derive(Debug)]
 pub struct Processes {
     settings: Settings,
@@ -57,7 +61,7 @@ fn port(arguments: &[String]) -> Option<u16> {
 }
 
 impl Processes {
-    /// Creates the manager of this server's brick processes and self-heal daemons.
+    /// Creates the manager of this server's brick processes.
     ///
     /// # Errors
     /// If the path of this executable cannot be determined.
@@ -82,20 +86,23 @@ impl Processes {
     fn find_brick(&self, volume: &str, brick: &Brick) -> Option<(u32, Vec<String>)> {
         let pid_file = self.settings.brick_pid(volume, brick);
         match find_process(&pid_file, multiplexing::FLAG) {
-            Some(shared) => multiplexing::serves(shared.0, &brick.path).then_some(shared),
+            Some(shared) if shared.1.iter().any(|word| word == "--listen") => {
+                multiplexing::is_locked(&pid_file).then_some(shared)
+            }
+            Some(shared) => multiplexing::has_open(shared.0, &brick.path).then_some(shared),
             None => find_process(&pid_file, &brick_volfile_id(volume, brick)),
         }
     }
 
-    /// The socket at which a brick takes management requests. That of a shared process is named after its
-    /// first brick.
+    /// The socket at which a brick takes management requests. All bricks of a shared process have the same.
     pub fn brick_socket(&self, volume: &str, brick: &Brick) -> PathBuf {
         let arguments: Vec<String> = self.find_brick(volume, brick).unwrap_or_default().1;
         let named = arguments.iter().skip_while(|word| *word != "-S").nth(1);
         named.map_or_else(|| self.settings.brick_socket(volume, brick), PathBuf::from)
     }
 
-    /// Starts a brick whose volfile exists, and waits until it listens on `port` or on a free port.
+    /// Starts a brick whose volfile exists, and waits until it listens on `port` or on a free port. With
+    /// `is_shared`, Lockstep's process accepts more bricks later.
     ///
     /// # Errors
     /// If the process exits or does not listen in time. Its log has the details.
@@ -105,6 +112,7 @@ impl Processes {
         brick: &Brick,
         implementation: Implementation,
         port: Option<u16>,
+        is_shared: bool,
     ) -> io::Result<BrickProcess> {
         let log_path = self.settings.brick_log(brick);
         let pid_file = self.settings.brick_pid(volume, brick);
@@ -118,12 +126,18 @@ impl Processes {
             Implementation::Lockstep => self.lockstep_brick_command(volume, brick, address),
             Implementation::GlusterFs => self.glusterfs_brick_command(volume, brick, port)?,
         };
-        command.arg("-l").arg(&log_path).arg("-S").arg(self.own_socket(volume, brick));
+        command.arg("-l").arg(&log_path).arg("-S");
+        if is_shared {
+            command.arg(self.settings.run.join(format!("bricks-{port}.socket")));
+            command.args([multiplexing::FLAG, "-p"]).arg(&pid_file);
+        } else {
+            command.arg(self.own_socket(volume, brick));
+        }
         command.current_dir("/").stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
         let mut child = spawn_detached(&mut command)?;
         let pid = child.id();
         let until = Instant::now() + START_TIMEOUT;
-        while !is_listening(address) {
+        while !is_listening(address) || is_shared && !multiplexing::is_locked(&pid_file) {
             if let Some(status) = child.try_wait()? {
                 return Err(io::Error::other(format!(
                     "glusterfsd exited with {status}: see {}",
@@ -137,9 +151,11 @@ impl Processes {
             }
             std::thread::sleep(POLL);
         }
-        fs::write(&pid_file, format!("{pid}\n"))?;
+        if !is_shared {
+            fs::write(&pid_file, format!("{pid}\n"))?;
+        }
         reap(child, format!("brick {brick}"));
-        Ok(BrickProcess { pid, port, implementation, is_shared: false })
+        Ok(BrickProcess { pid, port, implementation, is_shared })
     }
 
     /// The socket for a new process of a brick. If a shared process was started for that brick, it still needs
@@ -196,23 +212,61 @@ impl Processes {
         }
     }
 
-    /// Stops a brick's process if it is running, and removes its pid file and socket.
+    /// Stops a brick if it is running, and removes its pid file. The other bricks of a shared process stay online.
     pub fn stop_brick(&self, volume: &str, brick: &Brick) {
+        let socket: PathBuf = self.brick_socket(volume, brick);
         match self.brick(volume, brick) {
             Some(running) if running.is_shared => {
-                if !multiplexing::detach(running.pid, &self.brick_socket(volume, brick), &brick.path) {
+                if !self.detach_brick(volume, brick, running, &socket) {
                     return;
                 }
             }
-            running => {
-                let socket: PathBuf = self.brick_socket(volume, brick);
-                running.into_iter().for_each(|running| terminate(running.pid));
-                if UnixStream::connect(&socket).is_err() {
-                    let _ = fs::remove_file(socket);
-                }
-            }
+            running => running.into_iter().for_each(|running| terminate(running.pid)),
+        }
+        if UnixStream::connect(&socket).is_err() {
+            let _ = fs::remove_file(socket);
         }
         let _ = fs::remove_file(self.settings.brick_pid(volume, brick));
+    }
+
+    /// Returns whether the brick has left its shared process.
+    fn detach_brick(&self, volume: &str, brick: &Brick, running: BrickProcess, socket: &Path) -> bool {
+        let outcome: io::Result<bool> = brick_ops::detach(socket, &brick.path);
+        if matches!(outcome, Ok(true)) {
+            terminate(running.pid);
+        }
+        let until: Instant = Instant::now() + DETACH_TIMEOUT;
+        while self.brick(volume, brick).is_some() {
+            if Instant::now() > until {
+                let reason: String =
+                    outcome.as_ref().map_or_else(io::Error::to_string, |_| "it timed out".into());
+                tracing::error!("cannot detach brick {brick} from process {}: {reason}", running.pid);
+                if outcome.is_ok() || running.implementation == Implementation::GlusterFs {
+                    return false;
+                }
+                // The process serves nobody now, but could resume and acknowledge writes to this brick.
+                terminate(running.pid);
+                break;
+            }
+            std::thread::sleep(POLL);
+        }
+        true
+    }
+
+    /// Makes the process of `host` serve a brick whose volfile exists.
+    ///
+    /// # Errors
+    /// If the process refuses or does not reply.
+    pub fn attach_brick(&self, host: &Attached<'_>, volume: &str, brick: &Brick) -> io::Result<()> {
+        let pid_file: PathBuf = self.settings.brick_pid(volume, brick);
+        fs::create_dir_all(pid_file.parent().unwrap_or(Path::new("/")))?;
+        let socket: PathBuf = self.brick_socket(&host.volume.name, host.brick);
+        brick_ops::attach(&socket, &self.settings.brick_volfile(volume, brick), &pid_file)
+    }
+
+    /// Whether a process runs the executable that is installed now.
+    pub fn runs_installed_program(&self, pid: u32) -> bool {
+        fs::read_link(format!("/proc/{pid}/exe")).is_ok_and(|program| program == self.program)
     }
 
     /// A command that runs this executable as `lockstep NAME`, for programs that have no symbolic link of
@@ -221,60 +275,6 @@ impl Processes {
         let mut command = Command::new(&self.program);
         command.arg0("lockstep").arg(name);
         command
-    }
-
-    /// The pid of the volume's self-heal daemon, if it is running.
-    pub fn self_heal_pid(&self, volume: &Volume) -> Option<u32> {
-        find_process(&self.settings.self_heal_paths(volume).0, &format!("shd/{}", volume.name))
-            .map(|(pid, _)| pid)
-    }
-
-    /// Starts the volume's self-heal daemon unless it is running. Failures are logged.
-    pub fn start_self_heal(&self, volume: &Volume, own: Uuid) {
-        if self.self_heal_pid(volume).is_some() {
-            return;
-        }
-        let (pid_file, socket) = self.settings.self_heal_paths(volume);
-        let _ = fs::create_dir_all(pid_file.parent().unwrap_or(Path::new("/")));
-        let mut command = self.subcommand("glustershd");
-        command
-            .args(["--server-id", &own.to_string()])
-            .args(["-s", &self.settings.own_host(), "--volfile-server-port", &self.settings.port.to_string()])
-            .args(["--volfile-id", &format!("shd/{}", volume.name), "--process-name", "glustershd", "-l"])
-            .arg(self.settings.logs.join("glustershd.log"))
-            .arg("-S")
-            .arg(socket)
-            .current_dir("/")
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(Stdio::null());
-        match spawn_detached(&mut command) {
-            Ok(child) => {
-                // Write the pid file at once, so that a second daemon is never started.
-                if let Err(error) = fs::write(&pid_file, format!("{}\n", child.id())) {
-                    tracing::warn!("cannot write the pid file {}: {error}", pid_file.display());
-                }
-                reap(child, format!("self-heal daemon of {}", volume.name));
-            }
-            Err(error) => {
-                tracing::warn!("volume {}: cannot start the self-heal daemon: {error}", volume.name)
-            }
-        }
-    }
-
-    /// Stops the volume's self-heal daemon if it is GlusterFS's, which serves all volumes of the server.
-    pub fn stop_original_self_heal(&self, volume: &Volume) {
-        let Some(pid) = self.self_heal_pid(volume) else { return };
-        if fs::read_link(format!("/proc/{pid}/exe")).is_ok_and(|program| program.ends_with("glusterfsd")) {
-            terminate(pid);
-        }
-    }
-
-    /// Stops the volume's self-heal daemon if it is running.
-    pub fn stop_self_heal(&self, volume: &Volume) {
-        if let Some(pid) = self.self_heal_pid(volume) {
-            terminate(pid);
-        }
     }
 }
 

@@ -11,13 +11,15 @@ use gluster_conf::findings::{self, Component, Finding};
 use gluster_engine::pool::{Change, Pool};
 
 use super::consensus::Committed;
+use super::hooks::{Event, Hooks};
+use super::multiplexing::{self, Attached};
 use super::new_bricks::BrickStarter;
 use super::server::Glusterd;
 use super::settings;
 
 /// Updates this server's store files, volfiles and processes to match each new configuration, until the
 /// channel is closed.
-pub fn run(glusterd: &Glusterd, committed: &Receiver<Committed>) {
+pub fn run(glusterd: &Glusterd, committed: &Receiver<Committed>, hooks: &Hooks) {
     let mut before = Arc::new(Pool::default());
     let mut empty_bricks = BrickStarter::default();
     while let Some(Committed { pool, changes, is_replicated }) =
@@ -26,7 +28,12 @@ pub fn run(glusterd: &Glusterd, committed: &Receiver<Committed>) {
         glusterd
             .raft_transport
             .retain(|number| pool.peers.iter().any(|peer| super::consensus::raft_id(peer.id) == number));
+        if is_replicated && before.peers.is_empty() {
+            glusterd.await_options_for_multiplexing(&pool);
+        }
+        let events: Vec<Event> = hooks.before(&before, &changes);
         glusterd.suspend_quota_supervision();
+        let moved: Vec<Attached<'_>> = glusterd.detach_for_tls(&before, &pool);
         if is_replicated && let Err(error) = glusterd.write_store(&before, &pool) {
             tracing::error!("cannot write the store in {}: {error}", glusterd.settings.directory.display());
         }
@@ -39,7 +46,7 @@ pub fn run(glusterd: &Glusterd, committed: &Receiver<Committed>) {
         for volume in
             pool.volumes.iter().filter(is_dispersed).filter(|_| is_replicated && !pool.is_handed_back)
         {
-            glusterd.processes.stop_original_self_heal(volume);
+            glusterd.stop_original_daemon(volume);
         }
         for volume in pool.volumes.iter().filter(|volume| volume.state == VolumeState::Started) {
             let should_start =
@@ -56,19 +63,23 @@ pub fn run(glusterd: &Glusterd, committed: &Receiver<Committed>) {
                     volume.name
                 ),
             }
-            if volume.is_held(Component::Clients) {
-                continue;
-            }
-            if volume.wants_self_heal() && volume.bricks.iter().any(|brick| brick.server == glusterd.id) {
-                glusterd.processes.start_self_heal(volume, glusterd.id);
-            } else {
-                glusterd.processes.stop_self_heal(volume);
+        }
+        for Attached { volume, brick, .. } in moved {
+            let kept = pool.volumes.iter().find(|new| {
+                new.id == volume.id && new.state == VolumeState::Started && new.bricks.contains(brick)
+            });
+            if let Some(Err(error)) =
+                kept.map(|new| glusterd.start_brick(new, brick, Implementation::Lockstep, None))
+            {
+                tracing::error!("brick {brick} cannot be started: {error}");
             }
         }
+        glusterd.reconcile_self_heal(&pool);
         glusterd.reconcile_quota(&pool);
         glusterd.watchers.notify_changed(|key, is_local| glusterd.client_volfile(&pool, key, is_local));
         glusterd.peer_monitor.record_reconciled(&pool);
         glusterd.configuration.record_reconciled();
+        hooks.after(events);
         observe::refresh();
         before = pool;
     }
@@ -106,10 +117,11 @@ impl Glusterd {
             let _ = std::fs::remove_file(self.settings.brick_volfile(&old.name, brick));
         }
         if served.is_none() {
-            self.processes.stop_self_heal(old);
+            self.stop_separate_daemon(old);
         }
         if new.is_none() {
             let _ = std::fs::remove_dir_all(self.settings.volume_directory(&old.name));
+            let _ = std::fs::remove_file(self.settings.self_heal_paths(old).0);
         }
     }
 
@@ -129,7 +141,12 @@ impl Glusterd {
         if self.processes.brick(&volume.name, brick).is_some() {
             return Ok(());
         }
-        let running = self.processes.start_brick(&volume.name, brick, implementation, port)?;
+        let pool = self.pool();
+        let is_shared: bool = implementation == Implementation::Lockstep && multiplexing::is_on(&pool);
+        let running = match if is_shared { self.attach_brick(&pool, volume, brick)? } else { None } {
+            Some(running) => running,
+            None => self.processes.start_brick(&volume.name, brick, implementation, port, is_shared)?,
+        };
         tracing::info!("brick {brick}: process {}, port {}", running.pid, running.port);
         self.write_brick(volume, brick, running.port)
     }

@@ -9,8 +9,6 @@ use std::time::Duration;
 
 use gluster_api::Refusal;
 use gluster_engine::pool::{Peer, Pool};
-use gluster_engine::store;
-use gluster_format::store::StoreFile;
 
 use super::consensus::{LogCopy, RaftStorage};
 use super::peers::{
@@ -52,10 +50,8 @@ pub fn run(glusterd: &Glusterd) {
 
 impl Glusterd {
     fn stored_hosts(&self) -> Vec<String> {
-        let files = std::fs::read_dir(self.settings.directory.join("peers")).into_iter().flatten().flatten();
-        let peers = files.filter_map(|file| {
-            store::read_peer(&StoreFile::parse(&std::fs::read_to_string(file.path()).ok()?).ok()?).ok()
-        });
+        let files = super::takeover::peer_files(&self.settings).into_iter().filter_map(|(_, read)| read.ok());
+        let peers = files.filter(|(_, state)| *state == gluster_api::PEER_IN_CLUSTER).map(|(peer, _)| peer);
         peers.filter(|peer| peer.id != self.id).flat_map(|peer| peer.names).collect()
     }
 

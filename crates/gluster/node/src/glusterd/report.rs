@@ -81,7 +81,7 @@ impl Glusterd {
                 && !volume.is_held(Component::Clients)
                 && self.local_bricks(volume).next().is_some()
         };
-        if self.peer_monitor.is_due(volume, needs_healer) && self.processes.self_heal_pid(volume).is_none() {
+        if self.peer_monitor.is_due(volume, needs_healer) && self.self_heal_pid(volume).is_none() {
             subject.raise(&condition::VOLUME_SELF_HEAL_DOWN, "glustershd is not running on this server");
         }
         if volume.task.is_some() {

@@ -39,6 +39,7 @@ pub fn required(request: &Request) -> Role {
         | Detach { .. }
         | Adopt { .. }
         | HandBack
+        | ResetIdentity
         | SwitchBrick { .. }
         | Create { .. }
         | CreateWithThinArbiter { .. }

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::AtomicBool;
 use std::sync::mpsc::Sender;
 use std::sync::{Arc, OnceLock};
 
@@ -19,6 +20,7 @@ use super::pool_secret::PoolSecret;
 use super::processes::Processes;
 use super::quota_daemon::QuotaLock;
 use super::rebalance_processes::RebalanceProcesses;
+use super::self_heal_daemon::SelfHealLock;
 use super::server_quorum::WithheldBricks;
 use super::settings::Settings;
 use super::watchers::Watchers;
@@ -30,11 +32,14 @@ pub struct Glusterd {
     pub settings: Settings,
     /// This server's UUID (`MYUUID`).
     pub id: Uuid,
-    /// The brick processes and self-heal daemons that glusterd runs on this server.
+    /// The brick processes that glusterd runs on this server.
     pub processes: Processes,
     /// The rebalance processes that glusterd has started on this server.
     pub rebalance: RebalanceProcesses,
     pub quota_lock: QuotaLock,
+    pub self_heal_lock: SelfHealLock,
+    /// `system:: uuid reset` has been accepted, and takes effect when the daemon has stopped.
+    pub wants_new_identity: AtomicBool,
     /// The bricks that wait for server quorum.
     pub withheld_bricks: WithheldBricks,
     /// The pool configuration that this server has applied, and how far it has got in updating its files and
@@ -70,6 +75,8 @@ impl Glusterd {
             id,
             processes,
             quota_lock: QuotaLock::default(),
+            self_heal_lock: SelfHealLock::default(),
+            wants_new_identity: AtomicBool::new(false),
             withheld_bricks: WithheldBricks::default(),
             configuration: Configuration::new(committed),
             address_book: AddressBook::default(),

@@ -120,8 +120,7 @@ impl Glusterd {
         add("rebalance.data", &format!("{}Bytes", task.bytes));
         add("time_left", &task.time_left_s.unwrap_or(0));
         if volume.is_redundant() {
-            let is_online =
-                volume.state == VolumeState::Started && self.processes.self_heal_pid(volume).is_some();
+            let is_online = volume.state == VolumeState::Started && self.self_heal_pid(volume).is_some();
             add("shd_svc.online_status", &if is_online { "Online" } else { "Offline" });
             add("shd_svc.inited", &"True");
         }

@@ -1,9 +1,10 @@
 //! Reads the store that GlusterFS's `glusterd` left on this server: its UUID, its peers and its volumes.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
+use gluster_api::PEER_IN_CLUSTER;
 use gluster_api::quota::QuotaRecord;
 use gluster_conf::options::OP_VERSION_11;
 use gluster_engine::pool::{Peer, Pool};
@@ -61,17 +62,51 @@ pub fn pool(settings: &Settings, id: Uuid) -> anyhow::Result<Option<Pool>> {
     }
     let own = volumes.iter().flat_map(|volume| &volume.bricks).find(|brick| brick.server == id);
     let mut peers = vec![Peer { id, names: own.map(|brick| brick.host.clone()).into_iter().collect() }];
-    for path in files(&settings.directory.join("peers")) {
-        peers.push(store::read_peer(&read(&path)?).with_context(|| path.display().to_string())?);
+    let stored: Vec<PeerFile> = peer_files(settings);
+    let has_peers: bool = !stored.is_empty();
+    for (path, read) in stored {
+        match read {
+            Ok((peer, PEER_IN_CLUSTER)) => peers.push(peer),
+            Ok(_) => tracing::warn!("{}: the server has not joined the pool", path.display()),
+            Err(error) => tracing::error!("{} names no peer: {error:#}", path.display()),
+        }
     }
     let path = settings.directory.join("options");
     let file = if path.exists() { read(&path)? } else { StoreFile::default() };
     let (options, options_version) = store::read_options(&file);
-    if volumes.is_empty() && peers.len() == 1 && options.is_empty() {
+    if volumes.is_empty() && !has_peers && options.is_empty() {
         return Ok(None);
     }
     let op_version: Option<u32> = op_version(settings)?;
     Ok(Some(Pool { peers, volumes, options, options_version, is_handed_back: false, op_version }))
+}
+
+/// A file in `peers`, with the server and its state, or the reason why it cannot be read.
+pub type PeerFile = (PathBuf, anyhow::Result<(Peer, u32)>);
+
+/// Reads the files in `peers`.
+pub fn peer_files(settings: &Settings) -> Vec<PeerFile> {
+    let entries = fs::read_dir(settings.directory.join("peers")).into_iter().flatten().flatten();
+    let mut paths: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();
+    paths.sort();
+    let parse = |path: &Path| anyhow::Ok(store::read_peer(&read(path)?)?);
+    paths.into_iter().map(|path| (path.clone(), parse(&path))).collect()
+}
+
+/// One line for each file in `peers` that does not describe a member of the pool. Adopting the pool without that server
+/// could split it.
+pub fn peer_problems(settings: &Settings) -> Vec<String> {
+    let problem = |(path, read): PeerFile| match read {
+        Ok((_, PEER_IN_CLUSTER)) => None,
+        Ok(_) => Some(format!(
+            "{}: the server is not in the state 'Peer in Cluster': finish probing it with GlusterFS, or remove the file",
+            path.display()
+        )),
+        Err(error) => {
+            Some(format!("{}: {error:#}: repair or remove the file, and restart glusterd", path.display()))
+        }
+    };
+    peer_files(settings).into_iter().filter_map(problem).collect()
 }
 
 /// Reads `quota.conf` and `quota.cksum` from a volume's directory. GlusterFS takes a missing file for an empty one.
@@ -108,6 +143,22 @@ pub fn op_version(settings: &Settings) -> anyhow::Result<Option<u32>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_servers_that_have_joined_are_peers() {
+        let temporary = tempfile::tempdir().expect("a temporary directory");
+        let settings = Settings { directory: temporary.path().to_owned(), ..Settings::default() };
+        let own: Uuid = identity(&settings).expect("a UUID");
+        let (joined, rejected): (Uuid, Uuid) = (Uuid::new_v4(), Uuid::new_v4());
+        let peers: PathBuf = temporary.path().join("peers");
+        fs::create_dir(&peers).expect("a directory");
+        fs::write(peers.join("a"), format!("uuid={joined}\nstate=3\nhostname1=a\n")).expect("written");
+        fs::write(peers.join("b"), format!("uuid={rejected}\nstate=6\nhostname1=b\n")).expect("written");
+        fs::write(peers.join("c"), "notes").expect("written");
+        let found: Pool = pool(&settings, own).expect("a readable store").expect("a pool");
+        assert_eq!(found.peers.iter().map(|peer| peer.id).collect::<Vec<Uuid>>(), [own, joined]);
+        assert_eq!(peer_problems(&settings).len(), 2);
+    }
 
     #[test]
     fn a_lost_uuid_is_replaced_only_without_volumes_and_peers() {

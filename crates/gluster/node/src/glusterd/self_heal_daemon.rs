@@ -1,0 +1,200 @@
+//! This server's self-heal daemon. One serves all volumes, outlives `glusterd`, and is restarted if it dies.
+//!
+//! Each volume has a pid file, as in GlusterFS. A daemon that GlusterFS or an earlier release started for a volume
+//! keeps it until the volume's healing is switched off or the daemon exits.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io;
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use gluster_api::{Volume, VolumeState};
+use gluster_conf::findings::Component;
+use gluster_engine::pool::Pool;
+
+use super::brick_ops;
+use super::detached::{find_process, reap, spawn_detached, terminate};
+use super::server::Glusterd;
+
+/// The argument that marks the shared daemon.
+const FLAG: &str = "--all-volumes";
+
+/// The interval at which a dead daemon is restarted.
+const SUPERVISION_PERIOD: Duration = Duration::from_secs(2);
+
+/// How long the daemon may take to open its socket.
+const START_TIMEOUT: Duration = Duration::from_secs(10);
+
+const POLL: Duration = Duration::from_millis(10);
+
+/// Serializes the threads that start the daemon and assign its volumes.
+#[derive(Debug, Default)]
+pub struct SelfHealLock(Mutex<Assignment>);
+
+#[derive(Debug, Default)]
+struct Assignment {
+    /// The configuration that the reconciler has finished last.
+    pool: Option<Arc<Pool>>,
+    /// The daemon's pid, and the volumes that it has accepted, each with whether it is healed.
+    accepted: Option<(u32, BTreeMap<String, bool>)>,
+}
+
+impl SelfHealLock {
+    fn lock(&self) -> MutexGuard<'_, Assignment> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Restarts a dead daemon. Never returns.
+pub fn supervise(glusterd: &Glusterd) {
+    loop {
+        std::thread::sleep(SUPERVISION_PERIOD);
+        glusterd.apply_assignment(&mut glusterd.self_heal_lock.lock());
+    }
+}
+
+impl Glusterd {
+    /// Makes the self-heal daemons follow `pool`.
+    pub(super) fn reconcile_self_heal(&self, pool: &Arc<Pool>) {
+        let mut assignment = self.self_heal_lock.lock();
+        assignment.pool = Some(Arc::clone(pool));
+        self.apply_assignment(&mut assignment);
+    }
+
+    /// The pid of the daemon that serves the volume, if it is running.
+    pub(super) fn self_heal_pid(&self, volume: &Volume) -> Option<u32> {
+        self.separate_daemon(volume).or_else(|| self.shared_daemon_of(volume))
+    }
+
+    /// The socket of the daemon that serves the volume.
+    pub(super) fn self_heal_socket(&self, volume: &Volume) -> PathBuf {
+        match self.separate_daemon(volume) {
+            Some(_) => self.settings.self_heal_paths(volume).1,
+            None => self.shared_daemon_paths().1,
+        }
+    }
+
+    /// Stops the daemon that GlusterFS or an earlier release has started for the volume, if there is one.
+    pub(super) fn stop_separate_daemon(&self, volume: &Volume) {
+        self.separate_daemon(volume).into_iter().for_each(terminate);
+    }
+
+    /// Stops the volume's daemon if it is GlusterFS's.
+    pub(super) fn stop_original_daemon(&self, volume: &Volume) {
+        let is_original = |pid: &u32| {
+            fs::read_link(format!("/proc/{pid}/exe")).is_ok_and(|program| program.ends_with("glusterfsd"))
+        };
+        self.separate_daemon(volume).into_iter().filter(is_original).for_each(terminate);
+    }
+
+    fn separate_daemon(&self, volume: &Volume) -> Option<u32> {
+        let (pid, arguments) =
+            find_process(&self.settings.self_heal_paths(volume).0, &format!("shd/{}", volume.name))?;
+        arguments.iter().all(|word| word != FLAG).then_some(pid)
+    }
+
+    fn shared_daemon_of(&self, volume: &Volume) -> Option<u32> {
+        find_process(&self.settings.self_heal_paths(volume).0, FLAG).map(|(pid, _)| pid)
+    }
+
+    /// The shared daemon's own pid file, and its socket.
+    fn shared_daemon_paths(&self) -> (PathBuf, PathBuf) {
+        (self.settings.run.join("shd/all.pid"), self.settings.run.join("shd/all.socket"))
+    }
+
+    /// Whether the shared daemon should connect to the volume. As in GlusterFS, it does so even while healing is off.
+    fn needs_shared_daemon(&self, volume: &Volume) -> bool {
+        volume.state == VolumeState::Started
+            && volume.is_redundant()
+            && self.local_bricks(volume).next().is_some()
+            && self.separate_daemon(volume).is_none()
+            && (!volume.is_held(Component::Clients) || self.shared_daemon_of(volume).is_some())
+    }
+
+    fn apply_assignment(&self, assignment: &mut Assignment) {
+        let Some(pool) = assignment.pool.clone() else { return };
+        for volume in pool.volumes.iter().filter(|volume| !volume.is_held(Component::Clients)) {
+            if !volume.wants_self_heal() || self.local_bricks(volume).next().is_none() {
+                self.stop_separate_daemon(volume);
+            }
+        }
+        let (served, others): (Vec<&Volume>, Vec<&Volume>) =
+            pool.volumes.iter().partition(|volume| self.needs_shared_daemon(volume));
+        for volume in others.into_iter().filter(|volume| self.shared_daemon_of(volume).is_some()) {
+            let _ = fs::remove_file(self.settings.self_heal_paths(volume).0);
+        }
+        let running = || find_process(&self.shared_daemon_paths().0, FLAG).map(|(pid, _)| pid);
+        let outcome: io::Result<()> = match served[..] {
+            [] => Ok(()),
+            _ => self.assign_volumes(running(), &served, assignment),
+        };
+        if let Err(error) = &outcome {
+            tracing::error!("cannot start the self-heal daemon, or assign its volumes: {error}");
+        }
+        // A daemon that does not reply may be healing a volume that it should leave alone.
+        if served.is_empty() || outcome.is_err() {
+            running().into_iter().for_each(terminate);
+            assignment.accepted = None;
+        }
+    }
+
+    fn assign_volumes(
+        &self,
+        running: Option<u32>,
+        served: &[&Volume],
+        assignment: &mut Assignment,
+    ) -> io::Result<()> {
+        let pid: u32 = running.map_or_else(|| self.start_shared_daemon(), Ok)?;
+        let wanted =
+            (pid, served.iter().map(|volume| (volume.name.clone(), volume.wants_self_heal())).collect());
+        if running.is_some() && assignment.accepted.as_ref() == Some(&wanted) {
+            return Ok(());
+        }
+        brick_ops::assign_volumes(&self.shared_daemon_paths().1, &wanted.1)?;
+        for volume in served.iter().filter(|volume| self.shared_daemon_of(volume) != Some(pid)) {
+            write_pid_file(&self.settings.self_heal_paths(volume).0, pid)?;
+        }
+        assignment.accepted = Some(wanted);
+        Ok(())
+    }
+
+    /// Returns the daemon's pid once it has opened its socket.
+    fn start_shared_daemon(&self) -> io::Result<u32> {
+        let (pid_file, socket): (PathBuf, PathBuf) = self.shared_daemon_paths();
+        let log: PathBuf = self.settings.logs.join("glustershd.log");
+        fs::create_dir_all(self.settings.run.join("shd"))?;
+        let mut command = self.processes.subcommand("glustershd");
+        command.args([FLAG, "--server-id", &self.id.to_string(), "--process-name", "glustershd"]);
+        command.args([
+            "-s",
+            &self.settings.own_host(),
+            "--volfile-server-port",
+            &self.settings.port.to_string(),
+        ]);
+        command.arg("-l").arg(&log).arg("-S").arg(&socket);
+        command.current_dir("/").stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+        let mut child = spawn_detached(&mut command)?;
+        let (pid, until): (u32, Instant) = (child.id(), Instant::now() + START_TIMEOUT);
+        // The pid file comes first, so that a second daemon is never started.
+        let recorded: io::Result<()> = write_pid_file(&pid_file, pid);
+        while recorded.is_err() || UnixStream::connect(&socket).is_err() {
+            if recorded.is_err() || child.try_wait()?.is_some() || Instant::now() > until {
+                child.kill()?;
+                let ended: String = format!("glustershd ended with {}: see {}", child.wait()?, log.display());
+                return recorded.and(Err(io::Error::other(ended)));
+            }
+            std::thread::sleep(POLL);
+        }
+        reap(child, "self-heal daemon".into());
+        Ok(pid)
+    }
+}
+
+fn write_pid_file(path: &Path, pid: u32) -> io::Result<()> {
+    fs::create_dir_all(path.parent().unwrap_or(Path::new("/")))?;
+    fs::write(path, format!("{pid}\n"))
+}
