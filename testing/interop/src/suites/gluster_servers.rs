@@ -9,6 +9,7 @@ mod management;
 mod options;
 mod pool;
 pub(super) mod posix;
+mod processes;
 mod quota;
 mod takeover;
 mod thin_arbiter;
@@ -151,6 +152,13 @@ const BRICKS: &[Scenario<GlusterContext>] = &[
         takeover::there_and_back("disperse 4 redundancy 1")
     }),
     scenario("multiplexed-bricks-taken-over", false, |_| takeover::multiplexed()),
+    scenario("processes-multiplexed-bricks", false, |_| processes::multiplexed_bricks()),
+    scenario("processes-self-heal-daemon", false, |_| processes::self_heal_daemon()),
+    scenario("processes-hooks", false, |_| processes::hooks(Implementation::Lockstep)),
+    scenario("processes-hooks-of-the-original", false, |_| processes::hooks(Implementation::GlusterFs)),
+    scenario("processes-brick-without-glusterd", false, |_| processes::brick_without_glusterd()),
+    scenario("processes-new-uuid", false, |_| processes::new_identity()),
+    scenario("processes-distributed-brick-is-reset", false, |_| processes::distributed_brick_is_reset()),
     scenario("trash-taken-over-and-handed-back", false, |_| trash::there_and_back()),
     scenario("needed-fragments-stay", false, |_| management::needed_fragments_stay()),
     scenario("server-quorum", false, |_| management::server_quorum(Implementation::Lockstep)),

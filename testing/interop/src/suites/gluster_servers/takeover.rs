@@ -169,7 +169,9 @@ pub fn multiplexed() -> anyhow::Result<()> {
     pool.run(0, "! gluster hand-back")?;
     pool.run(0, &format!("gluster hand-back {} force", brick("c")))?;
     pool.wait_for(0, &format!("! grep -qs brick-mux /proc/{}/cmdline", shared.trim()))?;
-    pool.run(0, &format!("gluster hand-back {} force && gluster hand-back", brick("a")))?;
+    pool.run(0, &format!("gluster hand-back {} force && ! gluster hand-back", brick("a")))?;
+    // This brick now gets a process of Lockstep's for itself.
+    pool.run(0, &format!("gluster adopt {} force && gluster hand-back", brick("b")))?;
     let pids = || NAMES.into_iter().map(pid).collect::<anyhow::Result<Vec<String>>>();
     let before: Vec<String> = pids()?;
     pool.stop_glusterd(0)?;
