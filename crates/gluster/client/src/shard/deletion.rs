@@ -158,7 +158,7 @@ impl Sharding {
                 Ok(_) => is_done = false,
                 Err(_) => report_damaged_marker(&name.escape_ascii().to_string()),
             };
-            is_done &= self.list(Arc::clone(directory), take).await.is_ok();
+            is_done &= self.volume.list_every_copy(directory.gfid, take).await.is_ok();
         }
         for file in files {
             let mut outcome: Result<Outcome, Errno> =

@@ -1,6 +1,6 @@
 //! Finds, creates and removes the files in `/.shard`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;
 use std::ops::Range;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use super::format::{InternalDirectory, SHARD_DIRECTORY, marker_name, shard_name}
 use super::{ShardedFile, Sharding, locked};
 use crate::inode::{FILE, Inode};
 use crate::volume::optional;
-use crate::{DirEntry, DirStream, Errno, LogicalTime, Volume};
+use crate::{Errno, LogicalTime, Volume};
 
 /// How often an operation restarts because another client has created or removed a shard.
 const ATTEMPTS_MAX: usize = 8;
@@ -174,39 +174,20 @@ impl Sharding {
         Err(Errno::STALE)
     }
 
-    /// Passes the name of each entry of an internal directory to `take`. Fails with ENOTCONN if some may be missing.
-    pub(super) async fn list(&self, directory: Arc<Inode>, mut take: impl FnMut(&[u8])) -> Result<(), Errno> {
-        let epoch: u64 = self.volume.transport().epoch();
-        let listing: DirStream = self.volume.open_dir(directory)?;
-        let (mut count, mut more): (u64, Result<bool, Errno>) = (0, Ok(true));
-        while more == Ok(true) {
-            let next: u64 = count;
-            let take = |_, named: &DirEntry| {
-                take(&named.name);
-                count += 1;
-                true
-            };
-            more = self.volume.read_dir(&Caller::default(), &listing, next, take).await;
-        }
-        self.volume.close_dir(&listing).await;
-        self.check_directories(more)?;
-        let is_whole: bool =
-            self.volume.transport().epoch() == epoch && self.volume.unavailable_subvolumes().is_empty();
-        if is_whole { Ok(()) } else { Err(Errno::NOTCONN) }
-    }
-
     /// The indices in `range` for which the file may have a block.
     pub(super) async fn candidates(&self, file: Gfid, range: Range<u64>) -> Result<Vec<u64>, Errno> {
         if range.end.saturating_sub(range.start) <= PROBED_MAX {
             return Ok(range.collect());
         }
-        let mut found: Vec<u64> = Vec::from_iter(range.contains(&0).then_some(0));
-        let Some(directory) = self.directory(SHARD_DIRECTORY, false).await? else { return Ok(found) };
+        let mut found: BTreeSet<u64> = BTreeSet::from_iter(range.contains(&0).then_some(0));
+        let Some(directory) = self.directory(SHARD_DIRECTORY, false).await? else {
+            return Ok(Vec::from_iter(found));
+        };
         let prefix: String = marker_name(file) + ".";
         let index = |name: &[u8]| str::from_utf8(name.strip_prefix(prefix.as_bytes())?).ok()?.parse().ok();
         let take = |name: &[u8]| found.extend(index(name).filter(|index: &u64| range.contains(index)));
-        Box::pin(self.list(directory, take)).await?;
-        Ok(found)
+        Box::pin(self.volume.list_every_copy(directory.gfid, take)).await?;
+        Ok(Vec::from_iter(found))
     }
 
     /// Removes the shards with indices in `range` of a file that is gone.

@@ -1,12 +1,14 @@
-//! Removes a file of which only the gfid handle is left, because a brick died in the middle of its last unlink.
+//! Finds what interrupted removals have left on single bricks: a name, or only a file's gfid handle.
 
 use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{Link, Lookup, PrePost, Reply, Request, Unlink};
 use gluster_format::rpc::Caller;
 
-use super::{Volume, internal_xdata};
+use super::{Volume, internal_xdata, optional};
+use crate::Errno;
 use crate::brick_set::BrickSet;
+use crate::healer_client::HealerClient;
 use crate::replicate::{Replicate, Replies};
 use crate::transport::RawReply;
 
@@ -29,6 +31,26 @@ async fn orphans_on(subvolume: &Replicate, gfid: Gfid) -> BrickSet {
 }
 
 impl Volume {
+    /// Passes to `take` the names that any connected brick has in a directory, some of them several times. Fails
+    /// with ENOTCONN if names may be missing.
+    pub(crate) async fn list_every_copy(
+        &self,
+        directory: Gfid,
+        mut take: impl FnMut(&[u8]),
+    ) -> Result<(), Errno> {
+        let epoch: u64 = self.transport.epoch();
+        let bricks = (0..self.subvolumes.len()).flat_map(|at| self.brick_numbers(at));
+        for brick in bricks.filter(|brick| self.transport.connection(*brick).is_some()) {
+            let client: HealerClient = HealerClient::new(&self.transport, brick);
+            let Some(mut reader) = optional(client.open_directory(directory).await)? else { continue };
+            while let Some(names) = reader.next_names().await? {
+                names.iter().for_each(|name| take(name));
+            }
+        }
+        let is_whole: bool = self.transport.epoch() == epoch && self.unavailable_subvolumes().is_empty();
+        if is_whole { Ok(()) } else { Err(Errno::NOTCONN) }
+    }
+
     /// Removes the orphaned handles of a file. No request does that, so the file gets the unused `name` in
     /// `parent` and loses it again. Returns whether there were any. A disperse set outvotes such a brick instead.
     pub(crate) async fn remove_orphaned_handles(&self, gfid: Gfid, parent: Gfid, name: &[u8]) -> bool {
