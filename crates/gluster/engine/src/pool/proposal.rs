@@ -77,14 +77,6 @@ fn check_option(volume: &Volume, key: &str, value: &str) -> Result<(), Refusal> 
         {
             Refusal::new(format!("{key} should be {{lazy|normal|aggressive}} or a number"))
         }
-        ("diagnostics.brick-log-level" | "diagnostics.client-log-level", ValueType::OneOf(levels))
-            if !levels.contains(&value) =>
-        {
-            Refusal::new(format!(
-                "option log-level {value}: '{value}' is not valid (possible options are {}.)",
-                levels.join(", ")
-            ))
-        }
         (_, ValueType::Int(0.., _)) if value.starts_with('-') => {
             Refusal::new(format!("invalid number format \"{value}\" in option \"{}\"", option.name))
         }
@@ -138,7 +130,6 @@ mod tests {
     #[test]
     fn values_that_upstream_refuses_are_not_proposed() {
         for (key, good, bad) in [
-            ("client-log-level", "TRACE", "trace"),
             ("brick-log-buf-size", "0", "-0"),
             ("auth.allow", "/a(10.0.0.1|10.0.0.2),/(*)", "/(*),a(10.0.0.1)"),
             ("rebal-throttle", "64", "garbage"),

@@ -4,6 +4,7 @@ use std::io::ErrorKind;
 
 use gluster_api::{Request, Volume};
 use gluster_conf::groups;
+use gluster_conf::options::{self, ValueType, VolumeOption};
 
 use super::{Messages, execute_and_format};
 use crate::session::{Cli, Failure, usage_error};
@@ -16,10 +17,11 @@ const GROUPS: &str = "/var/lib/glusterd/groups";
 /// # Errors
 /// If the arguments are invalid or `glusterd` refuses.
 pub fn set(gluster: &Cli, name: &str, words: &[&str]) -> Result<String, Failure> {
-    let options = match words {
+    let mut options = match words {
         ["group", group] => read_group(group)?,
         words => parse_pairs(words)?,
     };
+    options.iter_mut().for_each(|(key, value)| capitalize_log_level(key, value));
     let words = Messages {
         command: "volume set",
         done: if gluster.is_era_2013 { "Set volume successful\n" } else { "volume set: success\n" },
@@ -28,6 +30,19 @@ pub fn set(gluster: &Cli, name: &str, words: &[&str]) -> Result<String, Failure>
         refused: Some("Set volume unsuccessful"),
     };
     execute_and_format(gluster, &Request::Set { volume: name.to_owned(), options }, &words)
+}
+
+/// GlusterFS's clients and bricks refuse a volfile with a log level in lower case.
+fn capitalize_log_level(typed: &str, value: &mut str) {
+    let is_level = |option: &VolumeOption| {
+        matches!(option.value_type, ValueType::OneOf(_))
+            && option.key.ends_with("-log-level")
+            && option.check(value).is_ok()
+    };
+    if options::key(typed).is_ok_and(|key| options::all().any(|option| option.key == key && is_level(option)))
+    {
+        value.make_ascii_uppercase();
+    }
 }
 
 fn parse_pairs(words: &[&str]) -> Result<Vec<(String, String)>, Failure> {
@@ -96,4 +111,20 @@ pub fn reset(gluster: &Cli, name: &str, key: Option<&str>, force: bool) -> Resul
         refused: None,
     };
     execute_and_format(gluster, &Request::Reset { volume: name.to_owned(), key }, &words)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn only_valid_log_levels_are_capitalized() {
+        for (key, typed, sent) in [
+            ("client-log-level", "trace", "TRACE"),
+            ("brick-log-level", "loud", "loud"),
+            ("user.my-log-level", "info", "info"),
+        ] {
+            let mut value: String = typed.to_owned();
+            super::capitalize_log_level(key, &mut value);
+            assert_eq!(value, sent);
+        }
+    }
 }
