@@ -10,7 +10,7 @@ mod tasks;
 
 use gluster_api::{Refusal, Volume};
 use gluster_conf::findings::{self, Finding};
-use gluster_conf::options::{OP_VERSION_10, Release};
+use gluster_conf::options::{self, OP_VERSION_10, Release};
 use gluster_conf::store::FileKind;
 use serde::{Deserialize, Serialize};
 use support::Unsupported;
@@ -81,11 +81,19 @@ impl Pool {
         Release::of(self.op_version())
     }
 
-    /// Whether Lockstep's first release would misread the pool: it lacks dispersal, quota, thin arbiters and GlusterFS 11.
+    /// Whether Lockstep's first release would misread the pool: it lacks dispersal, quota, thin arbiters and GlusterFS 11,
+    /// and ignores file-level WORM and mandatory locking.
     pub fn excludes_first_release(&self) -> bool {
         self.release() == Release::V11
             || self.volumes.iter().any(|volume| {
-                volume.is_dispersed() || volume.quota.is_some() || volume.thin_arbiter.is_some()
+                volume.is_dispersed()
+                    || volume.quota.is_some()
+                    || volume.thin_arbiter.is_some()
+                    || options::is_on(&volume.options, "features.worm-file-level")
+                    || matches!(
+                        options::value(&volume.options, "locks.mandatory-locking"),
+                        Some("forced" | "optimal")
+                    )
             })
     }
 

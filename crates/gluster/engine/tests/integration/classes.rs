@@ -257,6 +257,14 @@ fn a_debugging_translator_stands_above_the_one_that_it_names() {
 }
 
 #[test]
+fn the_first_release_would_not_protect_files() {
+    let excludes = |line| Pool { volumes: vec![with(line)], ..Pool::default() }.excludes_first_release();
+    let lines =
+        ["features.worm-file-level=on", "locks.mandatory-locking=forced", "locks.mandatory-locking=off"];
+    assert_eq!(lines.map(excludes), [true, true, false]);
+}
+
+#[test]
 fn saved_forms_read_like_the_clean_file() {
     let saved = format!("# gr\u{fffd}\r\n\r\n{}", INFO.trim_end().replace('\n', "\r\n"));
     assert_eq!(StoreFile::parse(&saved), StoreFile::parse(INFO));
