@@ -2,7 +2,7 @@
 
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{Link, Linked, Lookup, PrePost, Rename, Renamed, RmDir, Unlink};
-use gluster_format::iatt::Iatt;
+use gluster_format::iatt::{Iatt, LACKS_STORED_TIMES};
 use gluster_format::{Gfid, ROOT, brick};
 use rustix::fs::{AtFlags, FileType, XattrFlags};
 use rustix::io::{Errno, Result};
@@ -91,7 +91,10 @@ impl Brick {
         }
         self.account_name(&directory.gfid, &request.name);
         let times = self.times(&object)?;
-        let inode = attributes::iatt(gfid, &stat, times.as_ref());
+        let mut inode = attributes::iatt(gfid, &stat, times.as_ref());
+        if times.is_none() && self.policy().stores_times && self.locks.is_mount(call.client.id) {
+            inode.flags |= LACKS_STORED_TIMES;
+        }
         let xdata = self.xattr_fill(&object, gfid.unwrap_or_default(), &stat, &request.xdata);
         Ok(Success::with_xdata(PrePost { pre: inode, post: parent }, xdata))
     }
@@ -161,6 +164,7 @@ impl Brick {
         let directory = self.parent(&request.new_parent, &request.new_name)?;
         let parent_pre = self.attributes(&directory.object(), directory.gfid)?;
         let object = self.inode(&request.gfid)?;
+        self.refuse_deleted(&object, &request.gfid)?;
         let names_max = self.policy().max_hardlinks;
         // One of the links is the handle.
         if names_max != 0 && object.stat()?.st_nlink > names_max {

@@ -146,7 +146,12 @@ impl OpenInodes {
     /// look for the migrated file on other bricks. Never returns a directory, because self-heal may recreate
     /// a removed one.
     pub fn object(&self, gfid: &Gfid) -> Option<Object> {
-        self.any_object(gfid).filter(|_| !self.state().parked.contains_key(gfid))
+        self.any_object(gfid).filter(|_| !self.state().parked.get(gfid).is_some_and(ParkedLink::is_link_file))
+    }
+
+    /// Whether a file other than a DHT link file has been unlinked while it is open.
+    pub fn is_deleted(&self, gfid: &Gfid) -> bool {
+        self.state().parked.get(gfid).is_some_and(|link| !link.is_link_file())
     }
 
     /// Returns an open file's inode, even if it is an unlinked DHT link file that is kept only in

@@ -27,7 +27,7 @@ pub use table::ParkedCall;
 use crate::admission::error_response;
 use crate::quota::VolumeUsage;
 use crate::striped_locks::StripedLocks;
-use crate::{Brick, Call, Client, ClientId, DebugPolicy, PendingReply, Response, Upcall};
+use crate::{Brick, Call, Client, ClientId, PendingReply, Response, Upcall};
 
 /// The interval at which the server must call [`Brick::tick`].
 pub const TICK: Duration = Duration::from_millis(250);
@@ -47,6 +47,10 @@ pub struct Leases {
 impl Leases {
     fn table(&self) -> MutexGuard<'_, LeaseTable> {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn recall_all(&self) {
+        self.table().recall_all();
     }
 
     /// Takes the recalls that have not been sent yet.
@@ -96,17 +100,27 @@ impl Brick {
     pub fn serve(&self, call: &Call<'_>, xid: u32, request: &Request<'_>, payload: &[u8]) -> Response {
         let translated = call.client.root.translate_root(request);
         let request = translated.as_ref().unwrap_or(request);
-        let serve = |request: &Request<'_>| {
-            let incoming = Incoming { call, xid, request, payload, is_compound: false };
-            self.serve_within_limits(&incoming, &VolumeUsage::new()).0
-        };
-        let debugging: DebugPolicy = self.policy().debugging;
-        let mut answer: Response = match debugging.is_on() {
-            true => self.debugging.intercept(&debugging, call, request, serve),
-            false => serve(request),
-        };
+        let (mut answer, _) =
+            self.serve_incoming(&Incoming { call, xid, request, payload, is_compound: false });
         answer.upcalls.extend(self.leases.take_upcalls());
         answer
+    }
+
+    /// Serves a request that has just arrived.
+    fn serve_incoming(&self, incoming: &Incoming<'_>) -> (Response, Statement<'static>) {
+        let (policy, fresh) = (self.policy(), VolumeUsage::new());
+        if !policy.debugging.is_on() {
+            return self.serve_within_limits(&policy, incoming, &fresh);
+        }
+        let mut statement = Statement::default();
+        let response =
+            self.debugging.intercept(&policy.debugging, incoming.call, incoming.request, |request| {
+                let response: Response;
+                (response, statement) =
+                    self.serve_within_limits(&policy, &Incoming { request, ..*incoming }, &fresh);
+                response
+            });
+        (response, statement)
     }
 
     /// Advances the lease clock by [`TICK`]. Returns the upcalls to send and the clients to disconnect for
@@ -186,10 +200,14 @@ impl Brick {
     }
 
     fn grant(&self, client: ClientId, gfid: Gfid) -> Grant<'static> {
+        let mut table = self.leases.table();
+        // Read under the table's lock, so that `recall_all` misses no lease.
         let policy = self.policy();
+        if !policy.allows_leases() {
+            return Grant { gfid, ..Grant::default() };
+        }
         // A delegate does not wait for the reply to OPEN, so it would learn too late that it may not write.
         let refuses = policy.is_read_only || policy.is_worm || self.leases.has_failed.load(Ordering::Relaxed);
-        let mut table = self.leases.table();
         table.grant(client, gfid, !refuses && !self.locks.has_other_clients(&gfid, client))
     }
 

@@ -241,6 +241,11 @@ impl Locks {
         self.table().mounts.insert(client, mount);
     }
 
+    /// Whether the connection belongs to one of Lockstep's mounts.
+    pub(crate) fn is_mount(&self, client: ClientId) -> bool {
+        self.table().mounts.contains_key(&client)
+    }
+
     /// Transfers a client's granted POSIX locks to another client. Returns their number, or `None` if `from`
     /// has not identified its mount.
     pub(crate) fn transfer_posix_locks(&self, from: ClientId, to: ClientId) -> Option<usize> {

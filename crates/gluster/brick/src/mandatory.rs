@@ -120,7 +120,6 @@ impl Brick {
         let client = incoming.call.client;
         let file = client.fd_table.get(access.fd);
         file.is_ok_and(|file| !has_open_flags(file.opener().flags, OFlags::NONBLOCK))
-            && !incoming.is_compound
             && !self.locks.has_inodelk(&access.gfid, client.id)
     }
 
@@ -151,6 +150,8 @@ impl Brick {
     pub fn retry_locked_io(&self) -> Vec<PendingReply> {
         let Waiting { mut calls, .. } = std::mem::take(&mut *self.mandatory.waiting());
         calls.retain(|call| !call.client.is_disconnected());
-        self.resume_with(calls, |incoming| self.serve_within_limits(incoming, &VolumeUsage::new()))
+        self.resume_with(calls, |incoming| {
+            self.serve_within_limits(&self.policy(), incoming, &VolumeUsage::new())
+        })
     }
 }

@@ -1,10 +1,9 @@
-//! Keeps a link to each DHT link file that is unlinked while open. These are the sources of finished
-//! migrations.
+//! Keeps a link in `.glusterfs/unlink` to each file that is unlinked while open, as upstream does. An administrator
+//! finds there what still takes space.
 //!
-//! A client with an idle descriptor has not noticed the migration. If the file later migrates back, it must
-//! reuse the same inode, or that client would write to a deleted one. Linux cannot relink an inode whose link
-//! count is 0, so the brick parks a link in `.glusterfs/unlink`, as upstream does
-//! (`posix_create_link_if_gfid_exists`).
+//! Only a DHT link file can get a name again. It is the source of a finished migration, which a client with an idle
+//! descriptor has not noticed. If the file later migrates back, it must reuse the same inode, or that client would
+//! write to a deleted one (`posix_create_link_if_gfid_exists`).
 
 use std::sync::Arc;
 
@@ -15,22 +14,29 @@ use uuid::Uuid;
 
 use crate::Brick;
 use crate::disk::Fd;
+use crate::entry_ops::LINKS_OF_ONE_NAME;
 use crate::handle::Directory;
 use crate::migration::is_link_file;
 use crate::object::Object;
 
-/// The directory, relative to the brick's root, whose hard links keep open but unlinked DHT link files alive.
+/// The directory, relative to the brick's root, whose hard links are those of open but unlinked files.
 pub const UNLINK_DIRECTORY: &str = ".glusterfs/unlink";
 
 /// The most levels of directories that are removed from [`UNLINK_DIRECTORY`].
 const DEPTH_MAX: usize = 64;
 
-/// A hard link in `.glusterfs/unlink` that keeps an open but unlinked DHT link file alive. Dropping this
-/// value removes the link.
+/// A hard link in `.glusterfs/unlink` to an open but unlinked file. Dropping this value removes the link.
 #[derive(Debug)]
 pub struct ParkedLink {
     root: Fd,
     path: String,
+    is_link_file: bool,
+}
+
+impl ParkedLink {
+    pub const fn is_link_file(&self) -> bool {
+        self.is_link_file
+    }
 }
 
 impl Drop for ParkedLink {
@@ -59,18 +65,24 @@ fn empty(directory: &Fd, levels: usize) -> Result<()> {
 }
 
 impl Brick {
-    /// If the inode is an open DHT link file that is about to lose its gfid handle, keeps it alive with a
+    /// If the inode is open and about to lose its gfid handle, gives it a
     /// link in `.glusterfs/unlink`. `name_key` is the gfid2path xattr of its last name.
     pub(crate) fn park(&self, gfid: &Gfid, name_key: &str) -> Result<()> {
         let Some(object) = self.open_inodes.object(gfid) else { return Ok(()) };
-        if is_link_file(&object)? {
-            let (root, path) =
-                (Arc::clone(&self.tree.root.fd), format!("{UNLINK_DIRECTORY}/{}", Uuid::from_bytes(*gfid)));
-            object.pin()?.link(&root, path.as_bytes())?;
-            self.open_inodes.park(*gfid, ParkedLink { root, path });
-            object.remove_xattr(name_key)?;
-        }
-        Ok(())
+        let is_link_file: bool = is_link_file(&object)?;
+        let (root, path) =
+            (Arc::clone(&self.tree.root.fd), format!("{UNLINK_DIRECTORY}/{}", Uuid::from_bytes(*gfid)));
+        object.pin()?.link(&root, path.as_bytes())?;
+        self.open_inodes.park(*gfid, ParkedLink { root, path, is_link_file });
+        if is_link_file { object.remove_xattr(name_key) } else { Ok(()) }
+    }
+
+    /// Fails with ENOENT, like link(2), for a deleted file, which its parked link would otherwise bring back.
+    pub(crate) fn refuse_deleted(&self, object: &Object, gfid: &Gfid) -> Result<()> {
+        // Self-heal may have created another inode with the gfid.
+        let is_deleted: bool =
+            self.open_inodes.is_deleted(gfid) && object.stat()?.st_nlink < LINKS_OF_ONE_NAME;
+        if is_deleted { Err(Errno::NOENT) } else { Ok(()) }
     }
 
     /// Creates a hard link to an inode. An unlinked inode that was kept alive in `.glusterfs/unlink` also
@@ -82,6 +94,7 @@ impl Brick {
         directory: &Directory,
         name: &[u8],
     ) -> Result<()> {
+        self.refuse_deleted(object, gfid)?;
         let file = object.pin()?;
         file.link(&directory.fd, name)?;
         self.open_inodes.unpark(gfid);

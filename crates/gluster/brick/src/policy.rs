@@ -121,7 +121,7 @@ impl Modes {
 }
 
 impl Policy {
-    /// Whether the server may negotiate leases. The trash and retention change inodes without recalling them, and
+    /// Whether the brick grants leases. The trash and retention change inodes without recalling them, and
     /// mandatory locking and debugging must see the calls that a holder would omit or postpone.
     pub const fn allows_leases(&self) -> bool {
         self.trash.is_none()
@@ -154,7 +154,8 @@ impl Brick {
         Arc::clone(&self.policy.0.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Replaces the options, sets the root's owner, prepares the trash and rechecks the free space.
+    /// Replaces the options, sets the root's owner, prepares the trash, recalls leases that the options forbid and
+    /// rechecks the free space.
     ///
     /// # Errors
     /// If the owner of the root directory cannot be changed, or the trash directory cannot be created or renamed.
@@ -172,7 +173,11 @@ impl Brick {
                 SetupError::System("cannot create or rename the trash directory", path, errno)
             })?;
         }
+        let allows_leases: bool = policy.allows_leases();
         *self.policy.0.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(policy);
+        if !allows_leases {
+            self.leases.recall_all();
+        }
         self.check_reserve();
         Ok(())
     }

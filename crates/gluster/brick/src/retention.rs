@@ -161,6 +161,8 @@ impl Brick {
             Request::Open(r) if has_open_flags(r.flags, OFlags::TRUNC) => check(ANONYMOUS_FD, &r.gfid),
             Request::Create(r) if has_open_flags(r.flags, OFlags::TRUNC) => check_name(&r.parent, &r.name),
             Request::Unlink(r) => check_name(&r.parent, &r.name),
+            // A forced RMDIR would take protected files along.
+            Request::RmDir(r) if r.flags != 0 => Err(Errno::ROFS),
             Request::Rename(r) => {
                 check_name(&r.old_parent, &r.old_name).and_then(|()| check_name(&r.new_parent, &r.new_name))
             }

@@ -2,8 +2,10 @@
 
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{
-    ANONYMOUS_FD, Lookup, MkDir, MkNod, Rename, Request, SetXattr, SymLink, Write, XattrOp,
+    ANONYMOUS_FD, Link, Lookup, MkDir, MkNod, Rename, Request, SetXattr, SymLink, Unlink, Write, XattrOp,
 };
+use gluster_format::iatt::{BASIC, LACKS_STORED_TIMES};
+use gluster_format::program::Callback;
 use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, ROOT, brick};
 use rustix::fs::FileType;
@@ -11,9 +13,10 @@ use rustix::io::Errno;
 use tempfile::TempDir;
 use uuid::Uuid;
 
+use crate::leases::Incoming;
 use crate::migration::AVOID_OVERWRITE;
 use crate::test_brick::TestBrick;
-use crate::{Brick, BrickConfig, Call, Client, ClientId, Policy};
+use crate::{Brick, BrickConfig, Call, Client, ClientId, Policy, RetentionPolicy, Upcall};
 
 /// Whether the test runs as root, which creating files on a brick requires. Prints a skip message otherwise.
 pub fn is_root(test: &str) -> bool {
@@ -236,4 +239,53 @@ fn a_directory_that_was_removed_on_the_brick_is_not_found_by_gfid() {
         std::fs::remove_dir(served.path_of("gone")).unwrap();
         assert_eq!(served.call(&lookup), Err(Errno::NOENT));
     }
+}
+
+#[test]
+fn a_deleted_file_is_listed_while_it_is_open_and_cannot_get_a_name() {
+    let Some(served) = TestBrick::new("a_deleted_file_is_listed", Policy::default()) else { return };
+    let (file, name) = (served.create("file"), &b"file"[..]);
+    let listed = || std::fs::read_dir(served.path_of(".glusterfs/unlink")).unwrap().count();
+    assert_eq!(
+        served.call(&Request::Unlink(Unlink { parent: ROOT, name: name.into(), ..Unlink::default() })),
+        Ok(0)
+    );
+    assert_eq!((served.write(file, b"data"), listed()), (Ok(4), 1));
+    let link = Link { gfid: file.gfid, new_parent: ROOT, new_name: name.into(), ..Link::default() };
+    let mut xdata: Dict<'_> = gfid_xdata(&file.gfid);
+    xdata.push(crate::admission::INTERNAL_FOP.as_bytes(), Value::text("yes"));
+    let mknod = MkNod { parent: ROOT, name: name.into(), xdata, ..MkNod::default() };
+    assert_eq!(
+        [Request::Link(link), Request::MkNod(mknod)].map(|it| served.call(&it)),
+        [Err(Errno::NOENT); 2]
+    );
+    assert_eq!((served.release(file), listed()), (Ok(0), 0));
+}
+
+#[test]
+fn options_that_forbid_leases_recall_them() {
+    let Some(served) = TestBrick::new("options_that_forbid_leases_recall_them", Policy::default()) else {
+        return;
+    };
+    let request = Request::Lookup(Lookup { gfid: ROOT, ..Lookup::default() });
+    let call = &Call { caller: &Caller::default(), client: &served.client };
+    let incoming = Incoming { call, xid: 1, request: &request, payload: &[], is_compound: true };
+    let is_leased = || served.serve_with_leases(&incoming).1.grants.0[0].is_leased;
+    assert!(is_leased());
+    served.set_policy(Policy { retention: Some(RetentionPolicy::default()), ..Policy::default() }).unwrap();
+    assert_eq!(served.tick().0, [Upcall::new(served.client.id, Callback::RecallLease, &ROOT)]);
+    served.release_client(&served.client);
+    assert!(!is_leased());
+}
+
+#[test]
+fn only_a_mount_learns_that_times_are_not_stored() {
+    let Some(served) = TestBrick::new("only_a_mount_learns", Policy::default()) else { return };
+    served.create("file");
+    let request = Lookup { parent: ROOT, name: b"file"[..].into(), ..Lookup::default() };
+    let call = &Call { caller: &Caller::default(), client: &served.client };
+    let flags = || served.lookup(call, &request).unwrap().body.pre.flags;
+    assert_eq!(flags(), BASIC);
+    served.identify(&served.client, 1);
+    assert_eq!(flags(), BASIC | LACKS_STORED_TIMES);
 }

@@ -126,7 +126,6 @@ impl BrickService {
             options.directory.display(),
             export.name
         );
-        let allows_leases: bool = policy.allows_leases();
         if let Some(brick) = self.bricks[number].brick() {
             brick.set_policy(policy)?;
         }
@@ -134,9 +133,9 @@ impl BrickService {
         export.set_access_policy(Arc::clone(&terms));
         for connection in self.connections_to(number) {
             let Some(binding) = connection.session().binding.get() else { continue };
-            if binding.has_leases && (terms.maps_callers() || !allows_leases) {
+            if binding.has_leases && terms.maps_callers() {
                 tracing::info!(
-                    "disconnecting client {} at {:?}: leases are unavailable with the new volume options",
+                    "disconnecting client {} at {:?}: leases are unavailable with mapped credentials",
                     connection.id,
                     connection.peer
                 );

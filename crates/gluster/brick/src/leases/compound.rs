@@ -13,7 +13,6 @@ use rustix::io::Errno;
 
 use super::Incoming;
 use super::table::ParkedCall;
-use crate::quota::VolumeUsage;
 use crate::{Brick, Call, Client, Response};
 
 /// How long a compound call waits for another thread to start on the deferred requests and returned leases of
@@ -135,7 +134,7 @@ impl Brick {
         if let Some(request) = &request {
             let started = Instant::now();
             let incoming = Incoming { call, xid, request, payload: from.rest(), is_compound: true };
-            (own, statement) = self.serve_within_limits(&incoming, &VolumeUsage::new());
+            (own, statement) = self.serve_incoming(&incoming);
             self.record_call(request, &own, started.elapsed());
         }
         if let Some(survey) = compound.survey.as_ref().filter(|_| own.reply.is_some()) {

@@ -108,6 +108,17 @@ impl LeaseTable {
         is_held
     }
 
+    /// Recalls every lease.
+    pub fn recall_all(&mut self) {
+        for (gfid, holders) in &mut self.holders {
+            for holder in holders.iter_mut().filter(|holder| !holder.is_recalled) {
+                holder.is_recalled = true;
+                self.recalls.insert((holder.client, *gfid), self.now);
+                self.upcalls.push(Upcall::new(holder.client, Callback::RecallLease, gfid));
+            }
+        }
+    }
+
     fn contend(&mut self, last_client: ClientId, gfid: Gfid) {
         self.contended.insert(gfid, Contention { last_client, shared_at: self.now, changed_at: self.now });
     }

@@ -1,7 +1,7 @@
 //! Suspends the requests that need an answer from `quotad`. They must occupy no thread and no lock, because `quotad`
 //! gets its answer from this brick too.
 
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use gluster_format::Gfid;
@@ -60,10 +60,10 @@ impl Brick {
     /// Passes a request on to the leases if it fits the limits. Otherwise rejects, shortens or suspends it.
     pub(crate) fn serve_within_limits(
         &self,
+        policy: &Policy,
         incoming: &Incoming<'_>,
         fresh: &VolumeUsage,
     ) -> (Response, Statement<'static>) {
-        let policy: Arc<Policy> = self.policy();
         if !policy.quota.is_enforced {
             return self.serve_with_leases(incoming);
         }
@@ -97,8 +97,9 @@ impl Brick {
         }
         // A client that is gone has lost its locks, so its write could overwrite a newer one.
         for call in calls.into_iter().filter(|call| !call.client.is_disconnected()) {
-            let unblocked: Vec<PendingReply> =
-                self.resume_with(vec![call], |incoming| self.serve_within_limits(incoming, &fresh));
+            let unblocked: Vec<PendingReply> = self.resume_with(vec![call], |incoming| {
+                self.serve_within_limits(&self.policy(), incoming, &fresh)
+            });
             send(Response { unblocked, upcalls: self.leases.take_upcalls(), ..Response::default() });
         }
     }

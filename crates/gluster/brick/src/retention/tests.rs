@@ -1,7 +1,7 @@
 use std::os::unix::fs::MetadataExt;
 
 use gluster_format::ROOT;
-use gluster_format::fop::{Discard, Link, Open, Rename, SetAttr, Truncate, Unlink, Write};
+use gluster_format::fop::{Discard, Link, Open, Rename, RmDir, SetAttr, Truncate, Unlink, Write};
 
 use super::*;
 use crate::Policy;
@@ -66,6 +66,7 @@ fn a_retained_file_resists_every_change_by_applications() {
         rename(b"file", b"moved"),
         rename(b"other", b"file"),
         unlink("file"),
+        Request::RmDir(RmDir { parent: ROOT, name: b"tree"[..].into(), flags: 1, ..RmDir::default() }),
     ] {
         assert_eq!(brick.call(&request), Err(Errno::ROFS), "{request:?}");
     }
