@@ -16,6 +16,9 @@ use crate::{
     TranslatorState, Volume,
 };
 
+/// Setting this xattr on a directory removes it with everything below it.
+const REMOVE_TREE: &[u8] = b"glusterfs.dht.nuke";
+
 /// A volume as applications see it, whether or not it is sharded.
 ///
 /// It has a method for each operation that sharding changes. All others are the [`Volume`]'s, to which it
@@ -384,6 +387,13 @@ impl FileSystem {
     ) -> Result<(), Errno> {
         if self.sharding.is_some() && name.starts_with(SHARD_XATTR_PREFIX.as_bytes()) {
             return Err(Errno::PERM);
+        }
+        if name == REMOVE_TREE && value.is_some() {
+            // The bricks would not delete the shards of the files.
+            return match self.sharding {
+                Some(_) => Err(Errno::OPNOTSUPP),
+                None => Box::pin(self.volume.remove_tree(caller, inode)).await,
+            };
         }
         self.volume.set_xattr(caller, inode, name, value, flags).await
     }

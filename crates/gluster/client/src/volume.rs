@@ -27,6 +27,7 @@ mod posix_locks;
 mod quota;
 mod quota_crawl;
 pub(crate) mod rebalance;
+mod remove_tree;
 mod rename;
 mod reopen;
 mod retries;

@@ -307,7 +307,7 @@ impl Handler {
         let made = |(inode, found): (Arc<Inode>, Iatt)| Ok(Answer::Entry(self.entry(inode, &found)));
         match request.operation {
             Operation::Lookup(name) => {
-                made(volume.lookup(caller, &inode, name.as_bytes()).await.map_err(to_fuse_errno)?)
+                made(attributes::lookup(caller, volume, &inode, name.as_bytes()).await?)
             }
             Operation::Getattr(_) => {
                 Ok(self.attributes(&volume.attributes(caller, &inode).await.map_err(to_fuse_errno)?))

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use gluster_format::ROOT;
 use gluster_format::fop::{Attributes, FSetAttr, FStat, PrePost, Reply, Request, SetAttr, Stat};
-use gluster_format::iatt::Iatt;
-use gluster_format::rpc::Caller;
+use gluster_format::iatt::{Iatt, Times};
+use gluster_format::rpc::{CallTime, Caller};
 
 use super::layouts::ownership;
 use super::migration::PHASE_ONE_BITS;
@@ -138,7 +138,8 @@ impl Volume {
         self.on_all_copies(inode, ask).await
     }
 
-    /// Changes an inode's mode, owner or times, and returns the new attributes.
+    /// Changes an inode's mode, owner or times, and returns the new attributes. If the caller has a time, that
+    /// becomes the ctime.
     ///
     /// # Errors
     /// The bricks' error, or ENOTCONN without quorum.
@@ -149,7 +150,11 @@ impl Volume {
         changes: &SetAttributes,
     ) -> Result<Iatt, Errno> {
         let has_owner = changes.mode.or(changes.uid).or(changes.gid).is_some();
-        let caller = &self.with_timestamp(caller, if has_owner { CTIME } else { 0 });
+        let flags: u32 = if has_owner { CTIME } else { 0 };
+        let caller = &match caller.time {
+            Some(time) => Caller { time: Some(CallTime { changes: flags, ..time }), ..caller.clone() },
+            None => self.with_timestamp(caller, flags),
+        };
         let (attributes, valid) = &changes.request();
         let open = &inode.unlinked_fds();
         let set = async |at: usize, attributes: &Iatt| {
@@ -223,6 +228,24 @@ impl Volume {
             return Self::merge_directory_attributes(inode, results);
         }
         self.on_all_copies(inode, set_all).await
+    }
+
+    /// Stores the times of an inode from before `features.ctime` on its bricks, so that they agree from now on.
+    ///
+    /// # Errors
+    /// The bricks' error, or ENOTCONN without quorum.
+    pub async fn store_times(&self, inode: &Inode, found: &Iatt) -> Result<(), Errno> {
+        let Iatt { atime, mtime, ctime, atime_nsec, mtime_nsec, ctime_nsec, .. } = *found;
+        let times = Times { atime, mtime, ctime, atime_nsec, mtime_nsec, ctime_nsec };
+        for at in (0..self.subvolumes.len()).filter(|at| inode.is_directory() || *at == inode.subvolume()) {
+            let copy = self.inode_on(at, inode.gfid);
+            // While a copy is stale or absent, this would only add to what must be healed.
+            let readable = copy.lookup().await?.readable;
+            if readable.metadata == copy.members() && !readable.data.is_empty() {
+                copy.advance_times(&times).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Sets the size of a file that need not be open, and returns the new attributes.

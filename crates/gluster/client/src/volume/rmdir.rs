@@ -135,12 +135,23 @@ impl Volume {
         name: &[u8],
         gfid: Gfid,
     ) -> Result<(), Errno> {
+        self.send_rmdir(caller, at, RmDir { parent, name: name.into(), ..RmDir::default() }, gfid).await
+    }
+
+    pub(super) async fn send_rmdir(
+        &self,
+        caller: &Caller<'_>,
+        at: usize,
+        request: RmDir<'_>,
+        gfid: Gfid,
+    ) -> Result<(), Errno> {
+        let (parent, name): (Gfid, &[u8]) = (request.parent, &request.name);
         let domain = &*self.subvolumes[at].name;
         let mut change = self.entry_transaction(at, parent, name);
         // Also lock all entries of the directory itself. All clients lock in gfid order.
         let inside = Lock::Entry { domain, directory: gfid, name: &[] };
         change.locks.insert(usize::from(gfid > parent), inside);
-        let request = |_| Request::RmDir(RmDir { parent, name: name.into(), ..RmDir::default() });
+        let request = |_| Request::RmDir(request.clone());
         self.subvolumes[at].transact(caller, change, request).await.map(drop)
     }
 }

@@ -4,6 +4,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
 use futures_util::future::{join, join_all};
+use gluster_format::brick::FENCED;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{Attributes, GetXattr, RemoveXattr, Reply, Request, SetXattr, Stat, Values};
 use gluster_format::iatt::Iatt;
@@ -35,11 +36,7 @@ const FIX_LAYOUT: &[u8] = b"distribute.fix.layout";
 const REAL_NAME: &[u8] = b"glusterfs.get_real_filename:";
 
 /// Commands that upstream's client takes as xattrs. Storing one would report success for nothing.
-const UNSUPPORTED_COMMANDS: [&[u8]; 3] = [
-    b"trusted.io-stats-dump",
-    b"trusted.distribute.migrate-data",
-    b"trusted.glusterfs.enforce-mandatory-lock",
-];
+const UNSUPPORTED_COMMANDS: [&[u8]; 2] = [b"trusted.io-stats-dump", b"trusted.distribute.migrate-data"];
 
 /// A setxattr(2), or a removexattr(2) if `value` is `None`.
 #[derive(Clone, Copy)]
@@ -288,5 +285,5 @@ impl Volume {
 }
 
 pub(super) fn is_internal(name: &[u8]) -> bool {
-    INTERNAL_PREFIXES.iter().any(|own| name.starts_with(own.as_bytes()))
+    INTERNAL_PREFIXES.iter().any(|own| name.starts_with(own.as_bytes())) && name != FENCED.as_bytes()
 }

@@ -30,19 +30,23 @@ impl BrickConnections {
         self.times.store(times as u8, Relaxed);
     }
 
+    /// Whether reads update the atime.
+    pub fn stamps_reads(&self) -> bool {
+        self.times.load(Relaxed) == TimestampMode::OfChangesAndReads as u8
+    }
+
     /// Adjusts a call's credentials to the timestamp mode. Returns `None` if they can be sent unchanged.
     pub(super) fn restamp<'a>(
         &self,
         caller: &Caller<'a>,
         purpose: CompoundPurpose<'_>,
     ) -> Option<Caller<'a>> {
-        let sends = |times: TimestampMode| self.times.load(Relaxed) == times as u8;
-        if sends(TimestampMode::None) {
+        if self.times.load(Relaxed) == TimestampMode::None as u8 {
             return Some(Caller { time: None, ..caller.clone() });
         }
         // Self-heal's reads, which have negative pids, must not update the atime.
         let is_read: bool = matches!(purpose, CompoundPurpose::Request(Request::Read(_))) && caller.pid >= 0;
-        (is_read && sends(TimestampMode::OfChangesAndReads)).then(|| {
+        (is_read && self.stamps_reads()).then(|| {
             let (s, nsec) = self.now();
             Caller { time: Some(CallTime { s, nsec, changes: ATIME }), ..caller.clone() }
         })

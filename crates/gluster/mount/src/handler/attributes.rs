@@ -11,8 +11,8 @@ use fuse::abi::{
 use fuse::{Answer, Errno};
 use gluster_client::{FileSystem, Inode, SetAttributes};
 use gluster_format::Gfid;
-use gluster_format::iatt::Iatt;
-use gluster_format::rpc::Caller;
+use gluster_format::iatt::{Iatt, LACKS_STORED_TIMES};
+use gluster_format::rpc::{CallTime, Caller};
 
 use super::{Handler, Outcome, to_fuse_errno};
 use crate::nodes::inode_number;
@@ -36,6 +36,22 @@ fn attr(ino: u64, found: &Iatt) -> Attr {
         blksize: found.blksize,
         flags: 0,
     }
+}
+
+/// Resolves a name. An inode from before `features.ctime` gets stored times on this occasion.
+pub(super) async fn lookup(
+    caller: &Caller<'_>,
+    volume: &FileSystem,
+    parent: &Inode,
+    name: &[u8],
+) -> Result<(Arc<Inode>, Iatt), Errno> {
+    let (inode, found) = volume.lookup(caller, parent, name).await.map_err(to_fuse_errno)?;
+    if found.flags & LACKS_STORED_TIMES != 0
+        && let Err(errno) = Box::pin(volume.store_times(&inode, &found)).await
+    {
+        tracing::debug!("cannot store the times of '{}': {errno:?}", name.escape_ascii());
+    }
+    Ok((inode, found))
 }
 
 impl Handler {
@@ -89,6 +105,9 @@ impl Handler {
         }
         let now: Duration =
             std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
+        // The new ctime must equal the times that are set to the present.
+        let time = Some(CallTime { s: now.as_secs(), nsec: now.subsec_nanos(), changes: 0 });
+        let caller = &Caller { time, ..caller.clone() };
         let now: (i64, u32) = (now.as_secs() as i64, now.subsec_nanos());
         let time = |given: u32, current: u32, s: u64, nsec: u32| {
             if is(current) { Some(now) } else { is(given).then_some((s as i64, nsec)) }

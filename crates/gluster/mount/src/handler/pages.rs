@@ -95,7 +95,9 @@ impl Handler {
         let is_shared = !self.is_leased(pending, node).unwrap_or(!self.options.attribute_timeout.is_zero());
         let is_unsafe = is_shared || flags & libc::O_APPEND != 0;
         let bypasses = self.options.direct_io || is_write_only || is_unsafe && self.can_map_uncached;
-        let keeps = !is_shared && !self.has_unleased_pages(node, Duration::ZERO);
+        // Only a read that reaches a brick updates the atime.
+        let keeps =
+            !is_shared && !self.has_unleased_pages(node, Duration::ZERO) && !self.connections.stamps_reads();
         (if bypasses { FOPEN_DIRECT_IO } else { 0 }) | if keeps { FOPEN_KEEP_CACHE } else { 0 }
     }
 

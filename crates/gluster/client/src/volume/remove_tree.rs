@@ -1,0 +1,63 @@
+//! `glusterfs.dht.nuke`: removes a directory with everything below it. Each brick moves its copy to the landfill and
+//! deletes it in the background.
+
+use std::sync::Arc;
+
+use gluster_format::ROOT;
+use gluster_format::fop::RmDir;
+use gluster_format::rpc::Caller;
+
+use super::lookup::is_complete;
+use super::subvolume_inode::optional;
+use super::{CTIME, PARENT_TIMES, Volume};
+use crate::Errno;
+use crate::healer_client::HealerClient;
+use crate::inode::Inode;
+use crate::replicate::Loc;
+
+impl Volume {
+    /// Only root may do this, because it skips the permission checks on the contents.
+    pub(crate) async fn remove_tree(&self, caller: &Caller<'_>, directory: &Inode) -> Result<(), Errno> {
+        if !directory.is_directory() {
+            return Err(Errno::OPNOTSUPP);
+        }
+        if caller.uid != 0 || directory.gfid == ROOT {
+            return Err(Errno::PERM);
+        }
+        let (parent, name) = self.name_of(caller, directory).await?;
+        let caller = &self.with_timestamp(caller, CTIME | PARENT_TIMES);
+        let entry = self.entry(caller, &parent, &name).await?;
+        let remove = async {
+            self.confirm_layout(&entry).await?;
+            let found = self.lookup_on_all(caller, Loc::Name(parent.gfid, &name)).await;
+            if !is_complete(&found) {
+                return Err(Errno::NOTCONN);
+            }
+            if found.iter().flatten().any(|found| found.attributes.gfid != directory.gfid) {
+                return Err(Errno::STALE);
+            }
+            let request = RmDir { parent: parent.gfid, name: name[..].into(), flags: 1, ..RmDir::default() };
+            for at in (0..self.subvolumes.len()).filter(|at| *at != entry.hashed).chain([entry.hashed]) {
+                optional(self.send_rmdir(caller, at, request.clone(), directory.gfid).await)?;
+            }
+            Ok(())
+        };
+        self.with_namespace_lock(entry.hashed, (parent.gfid, &name), remove).await
+    }
+
+    /// A directory's parent and name, from the first brick whose path for it is current.
+    async fn name_of(&self, caller: &Caller<'_>, directory: &Inode) -> Result<(Arc<Inode>, Vec<u8>), Errno> {
+        for number in self.brick_numbers(directory.subvolume()) {
+            let path: Vec<u8> = HealerClient::new(&self.transport, number).path(directory.gfid).await;
+            let mut inode: Arc<Inode> = self.root(caller).await?.0;
+            for name in path.split(|byte| *byte == b'/').skip(1).filter(|name| !name.is_empty()) {
+                let Some((child, _)) = optional(self.lookup(caller, &inode, name).await)? else { break };
+                if child.gfid == directory.gfid {
+                    return Ok((inode, name.to_vec()));
+                }
+                inode = child;
+            }
+        }
+        Err(Errno::NOENT)
+    }
+}
