@@ -24,9 +24,11 @@ macro_rules! stories {
 }
 
 const SCENARIOS: &[Scenario<GlusterContext>] = stories![
+    ("mount-on-ours", true),
     ("quota-accounting", true),
     ("quota-limits", false),
     ("quota-under-load", false),
+    ("retention", false),
     ("status", true),
     ("trash", false),
     ("trash-on-ours", true),

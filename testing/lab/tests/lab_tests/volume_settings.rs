@@ -32,7 +32,7 @@ fn a_pool_of_glusterfs_is_held_repaired_and_adopted() {
         "mkdir /bricks && mount -t tmpfs bricks /bricks && /usr/sbin/glusterd -p /run/glusterd.pid && \
          g='/usr/sbin/gluster --mode=script volume' && \
          $g create plain 10.1.0.2:/bricks/plain force && $g create kept 10.1.0.2:/bricks/kept force && \
-         $g set kept features.worm-file-level on && $g set plain features.leases on",
+         $g set kept network.compression on && $g set plain features.leases on",
     );
     lab.inside("a", STOP_GLUSTERD);
     // Simulate the state after a reboot, with leftovers of quota, an unknown key and CRLF line endings.
@@ -48,7 +48,7 @@ fn a_pool_of_glusterfs_is_held_repaired_and_adopted() {
     let status = lab.ssh("a", "lockstep status --json").text();
     for word in [
         "setting-held",
-        "features.worm-file-level=on",
+        "network.compression=on",
         "setting-unsupported",
         "features.leases=on",
         "future.option",
@@ -57,13 +57,13 @@ fn a_pool_of_glusterfs_is_held_repaired_and_adopted() {
     }
     for command in ["adopt", "adopt force", "volume start kept force"] {
         let refused = lab.expect_status("a", &format!("gluster {command}"), 1);
-        assert!(refused.contains("features.worm-file-level=on is unsupported"), "{refused}");
+        assert!(refused.contains("network.compression=on is unsupported"), "{refused}");
     }
     assert_eq!(lab.inside("a", sums), before);
 
     lab.inside(
         "a",
-        "gluster volume set kept features.worm-file-level off && gluster volume reset plain features.leases",
+        "gluster volume set kept network.compression off && gluster volume reset plain features.leases",
     );
     lab.wait_until(TIMEOUT, "a", &runs("kept"));
     let restart =
