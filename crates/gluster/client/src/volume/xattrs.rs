@@ -35,9 +35,6 @@ const FIX_LAYOUT: &[u8] = b"distribute.fix.layout";
 /// The prefix of a virtual xattr that returns the spelling of the name that follows it. Samba uses it.
 const REAL_NAME: &[u8] = b"glusterfs.get_real_filename:";
 
-/// Commands that upstream's client takes as xattrs. Storing one would report success for nothing.
-const UNSUPPORTED_COMMANDS: [&[u8]; 2] = [b"trusted.io-stats-dump", b"trusted.distribute.migrate-data"];
-
 /// A setxattr(2), or a removexattr(2) if `value` is `None`.
 #[derive(Clone, Copy)]
 struct XattrChange<'a> {
@@ -176,9 +173,6 @@ impl Volume {
         }
         if name == FIX_LAYOUT && value.is_some() {
             return Box::pin(self.fix_layout_on_request(caller, inode)).await;
-        }
-        if UNSUPPORTED_COMMANDS.contains(&name) {
-            return Err(Errno::OPNOTSUPP);
         }
         let is_of_distribution = name.starts_with(GLUSTERFS_PREFIX.as_bytes());
         if name.starts_with(BITROT_PREFIX)
