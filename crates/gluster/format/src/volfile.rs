@@ -166,13 +166,16 @@ fn tokenize(text: &str) -> Result<Vec<Token>, Malformed> {
                     match rest.next() {
                         Some('"') => break,
                         Some('\\') => quoted.extend(rest.next()),
-                        Some('\n') | None => {
-                            return Err(malformed(format!("\"{quoted} on line {line}"), "a closing quote"));
+                        None => {
+                            let start: &str = quoted.lines().next().unwrap_or_default();
+                            return Err(malformed(format!("\"{start} on line {line}"), "a closing quote"));
                         }
                         Some(c) => quoted.push(c),
                     }
                 }
+                let breaks: usize = quoted.matches('\n').count();
                 words.push(Token { text: quoted, line, is_quoted: true });
+                line += breaks;
             }
             c if c.is_whitespace() => {}
             c => {
@@ -187,5 +190,18 @@ fn tokenize(text: &str) -> Result<Vec<Token>, Malformed> {
     match words.iter().find(|word| word.text.contains(char::REPLACEMENT_CHARACTER)) {
         Some(word) => Err(word.unexpected("UTF-8 outside comments")),
         None => Ok(words),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::parse;
+
+    #[test]
+    fn a_quoted_value_can_span_lines() {
+        let start: &str = "volume a\n type b\n option c \"one\ntwo";
+        assert_eq!(parse(&format!("{start}\" end-volume")).unwrap()[0].get("c"), Some("one\ntwo"));
+        assert_eq!(parse(&format!("{start}\" three")).unwrap_err().found, "`three` on line 4");
+        assert_eq!(parse(start).unwrap_err().found, "\"one on line 3");
     }
 }
