@@ -1,6 +1,7 @@
 //! Translates FUSE requests into operations on the volume.
 
 mod attributes;
+mod closing;
 mod commands;
 mod files;
 mod gfid_access;
@@ -41,6 +42,7 @@ use crate::nodes::{HandleTable, Nodes};
 use crate::options::MountRequest;
 use crate::pruning::Pruning;
 use crate::sync::locked;
+use closing::Closing;
 use hold::Hold;
 use introspection::Introspection;
 use locks::{LockRecords, Waiters};
@@ -107,6 +109,7 @@ pub struct Handler {
     positions: Mutex<Positions>,
     locks: Mutex<LockRecords>,
     waiters: Mutex<Waiters>,
+    closing: Closing,
     /// Serializes reopening the files that the previous daemon process had open.
     reclaiming: async_lock::Mutex<()>,
     /// Serializes the migrations that applications ask for.
@@ -165,6 +168,7 @@ impl Handler {
             positions: Positions::new(store.table("positions")?).into(),
             locks: LockRecords::new(store.table("locks")?).into(),
             waiters: Mutex::default(),
+            closing: Closing::default(),
             reclaiming: async_lock::Mutex::default(),
             migrating: async_lock::Mutex::default(),
             serving: RwLock::default(),

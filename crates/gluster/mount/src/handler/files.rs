@@ -57,7 +57,12 @@ impl Handler {
         let file = self.files.remove(fh);
         locked(&self.locks).set(node, fh, &[]);
         if let Some(file) = file {
-            file.volume.unlock_all(&file.handle).await;
+            let unlock = file.volume.unlock_all(&file.handle);
+            if file.handle.locks().is_empty() {
+                unlock.await
+            } else {
+                self.closing.run(node, unlock).await
+            }
             file.volume.release(&file.handle).await;
         }
     }

@@ -144,6 +144,7 @@ impl Handler {
         args: &LkIn,
         command: LockCommand,
     ) -> Outcome {
+        self.closing.wait_for(node).await;
         let (file, range) = (self.file(args.fh).await?, range(args));
         let caller = Caller { lock_owner: range.owner.clone(), ..caller.clone() };
         let found = file.volume.lock(&caller, &file.handle, command, &range).await.map_err(to_fuse_errno);
