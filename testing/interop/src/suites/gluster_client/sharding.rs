@@ -64,6 +64,12 @@ fn check(servers: Implementation, name: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// A sharded file can be larger than a brick's file system allows.
+const LARGER_FILES: [(&str, &str); 2] = [
+    ("os.truncate('f', 1 << 62) File too large", "os.truncate('f', 1 << 62) None"),
+    ("os.pwrite(f, b'x', 1 << 62) File too large", "os.pwrite(f, b'x', 1 << 62) 1"),
+];
+
 /// Compares a sharded volume with GlusterFS's unsharded one, because sharding must not show. GlusterFS's sharded
 /// volume is no reference: it loses an unlinked open file, lacks SEEK_HOLE, and hangs in a write at offset 2^62.
 fn posix_cases(servers: Implementation) -> anyhow::Result<()> {
@@ -72,8 +78,9 @@ fn posix_cases(servers: Implementation) -> anyhow::Result<()> {
         Volume::start_with(&[servers; 2], Setup { options, is_bare: true, ..ours() })?,
         Volume::start_with(&[GlusterFs; 2], Setup { is_bare: true, ..Setup::default() })?,
     );
-    let compare =
-        |(name, script): &(&str, &str)| volumes.compare(name, script).context(name.to_string()).err();
+    let compare = |(name, script): &(&str, &str)| {
+        volumes.compare_with(name, script, &LARGER_FILES).context(name.to_string()).err()
+    };
     // `fallocate` fills the bricks with shards, which are deleted in the background.
     let mut scripts: Vec<(&str, &str)> = cases::SCRIPTS.to_vec();
     scripts.sort_by_key(|(name, _)| *name == "fallocate");
