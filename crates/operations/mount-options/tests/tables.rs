@@ -66,8 +66,9 @@ fn gluster(list: &str) -> Result<Vec<Effect<Setting>>, Mistake> {
 #[test]
 fn tuning_is_accepted_without_effect() {
     let line = "defaults,_netdev,x-systemd.requires=glusterd.service,kernel-writeback-cache=yes,fopen-keep-cache,\
-                use-readdirp=no,fetch-attempts=10,transport=tcp,fuse-mountopts=allow_other";
+                fetch-attempts=10,transport=tcp,fuse-mountopts=allow_other";
     assert_eq!(gluster(line), Ok(vec![]));
+    assert_eq!(gluster("use-readdirp=no"), Ok(vec![Effect::Own(Setting::ReadDirPlus(false))]));
     assert_eq!(gfs2::TABLE.read("acl,rgrplvb,statfs_quantum=0,nobarrier,data=writeback").count(), 0);
 }
 

@@ -34,7 +34,6 @@ fn each_unsupported_setting_is_noted_once() {
     }
     let expected = [
         "cluster.enable-shared-storage=on",
-        "hooks/1/start/post/S40backup.sh",
         "mountbroker-root=/m",
         "volume a: network.compression=on",
         "volume a: nfs.disable=off",
