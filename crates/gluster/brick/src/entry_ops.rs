@@ -325,6 +325,8 @@ impl Brick {
             Err(Errno::NOENT) => None,
             Err(error) => return Err(error.into()),
         };
+        // If both names refer to the same inode, rename(2) does nothing.
+        let is_same: bool = victim.as_ref().is_some_and(|(_, other)| *other == Some(gfid));
         let rename = || {
             let _credentials = CredentialsGuard::assume(call.caller);
             old.fd.rename(&request.old_name, &*new.fd, &request.new_name)
@@ -333,11 +335,14 @@ impl Brick {
             // Keeps LOOKUP from repairing the handle while it still points to the old location.
             let _guard = self.inode_locks.lock(&gfid);
             self.tree.move_directory(&gfid, (&new.gfid, &request.new_name), rename)?;
-        } else {
+        } else if is_same {
             rename()?;
+        } else {
+            // Record the new name first. After a crash, self-heal can skip a stale record, but cannot guess a missing one.
+            let (key, value) = brick::gfid2path(&new.gfid, &request.new_name);
+            object.set_xattr(&key, &value, XattrFlags::empty())?;
+            rename().inspect_err(|_| _ = object.remove_xattr(&key))?;
         }
-        // If both names refer to the same inode, rename(2) does nothing.
-        let is_same = victim.as_ref().is_some_and(|(_, other)| *other == Some(gfid));
         let mut xdata = Dict::default();
         if let Some((stat, victim)) = victim.filter(|_| !is_same) {
             self.after_replace(&new, &request.new_name, &stat, victim)?;
@@ -354,9 +359,6 @@ impl Brick {
         } else {
             let object = self.inode(&gfid)?;
             if !is_same {
-                // Adding before removing ensures that the inode always has a gfid2path xattr.
-                let (key, value) = brick::gfid2path(&new.gfid, &request.new_name);
-                object.set_xattr(&key, &value, XattrFlags::empty())?;
                 let _ = object.remove_xattr(&brick::gfid2path(&old.gfid, &request.old_name).0);
             }
             object

@@ -109,8 +109,10 @@ impl HealerClient {
         let (mut entry, mut parked, mut reached): (Option<Dentry>, Option<Dentry>, Gfid) = (None, None, ROOT);
         for name in path.strip_prefix(b"/")?.split(|byte| *byte == b'/') {
             // The paths of several hard links are joined by colons.
+            let mut ends_path: bool = name.ends_with(b":");
             for name in [Some(name), name.strip_suffix(b":")].into_iter().flatten() {
                 if let Ok(found) = self.lookup(reached, name).await {
+                    ends_path &= !name.ends_with(b":");
                     entry = Some((reached, name.to_vec()));
                     reached = found.gfid;
                     break;
@@ -121,6 +123,9 @@ impl HealerClient {
                     return entry;
                 }
                 (parked, reached) = (entry.take(), ROOT);
+            } else if ends_path {
+                // A crash during a rename has left this path behind.
+                reached = ROOT;
             }
         }
         parked

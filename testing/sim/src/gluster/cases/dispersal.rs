@@ -151,3 +151,12 @@ fn a_mount_heals_a_file_that_it_looks_up() {
         "c0 Write a w0; cut b0; c0 Write a w0; mend; c0 Stat a; c1 Write b p p p; cut b1; c1 Read a !",
     );
 }
+
+#[test]
+fn a_file_can_be_located_after_a_brick_dies_while_parking_it() {
+    check(
+        &dispersed(3, 1),
+        "c0 Write a w0; stall c0 b1; on c0>b3 Create: kill c0; c0 Write b; cut b2
+         on c1>b3 Rename: kill b3; c1 Stat b; mend",
+    );
+}
