@@ -93,7 +93,7 @@ impl DisperseSet {
                 && it.dirty.iter().all(|it| *it <= is_running.into())
         });
         in_step == self.all()
-            && (is_running
+            && (is_running && inode.is_dirty(METADATA)
                 || inode.good() == self.all() && inode.journal().is_none() && !inode.needs_recovery())
     }
 
@@ -201,7 +201,7 @@ impl DisperseSet {
             return Err(Errno::AGAIN);
         }
         // Only the dirty mark tells a client to look for leftovers beyond the end of a file.
-        Box::pin(self.trim(&transaction)).await?;
+        Box::pin(self.trim_keeping_times(&transaction)).await?;
         if transaction.good() == self.all() {
             let subtracted = |brick: usize| {
                 let now: [u64; 2] =
@@ -211,6 +211,19 @@ impl DisperseSet {
             self.add_dirty(gfid, self.all(), subtracted).await.require(self.numbers.len())?;
         }
         Ok(if was_in_order { Outcome::Skipped } else { Outcome::Healed { copied_bytes } })
+    }
+
+    /// Cutting the fragments changes their mtime, although the file's contents stay the same.
+    async fn trim_keeping_times(&self, transaction: &Transaction) -> Result<(), Errno> {
+        let is_cut: bool = transaction.contents().has_long_fragment;
+        self.trim(transaction).await?;
+        let fragments = transaction.found().fragments(transaction.good()).filter(|_| is_cut);
+        if let Some((_, shortest)) = fragments.min_by_key(|(_, it)| it.attributes.size) {
+            for brick in transaction.good().iter() {
+                self.copy_times(transaction, brick, &shortest.attributes).await?;
+            }
+        }
+        Ok(())
     }
 
     async fn set_counters(
@@ -245,7 +258,8 @@ impl DisperseSet {
             let what: String =
                 format!("brick {brick} has an invalid {}", fragment.damage.unwrap_or_default());
             self.report(transaction.gfid(), found.sources(DATA), &what).await;
-            self.set_counters(transaction, brick, VERSION, &found.version().map(version::outdated)).await?;
+            let outdated: [u64; 2] = found.version().map(|current| version::outdated(current, brick));
+            self.set_counters(transaction, brick, VERSION, &outdated).await?;
             self.set_counters(transaction, brick, DIRTY, &[0; 2]).await?;
             self.heal_brick(transaction, brick, |target, number| {
                 target.remove_xattr(number, JOURNAL.as_bytes())
@@ -277,8 +291,11 @@ impl DisperseSet {
             let Some((_, fragment)) = found.fragments(BrickSet::one(sink)).next() else { continue };
             // A stored zero would pass for the start of an interrupted version step.
             let is_stale: bool = !found.sources(DATA).contains(sink) && fragment.version[DATA] == 0;
-            let data: u64 =
-                if is_stale { version::outdated(found.version()[DATA]) } else { fragment.version[DATA] };
+            let data: u64 = if is_stale {
+                version::outdated(found.version()[DATA], sink)
+            } else {
+                fragment.version[DATA]
+            };
             self.copy_metadata(&transaction, sink, &own, wanted).await?;
             self.store_version(&transaction, sink, [data, found.version()[METADATA]]).await?;
         }

@@ -97,6 +97,13 @@ impl Health {
         self.select(|it| version(it) == highest)
     }
 
+    /// The size that the fragment with the highest data version records, unless that is zero.
+    pub fn latest_size(&self) -> Option<u64> {
+        let intact = self.fragments(self.select(|it| it.damage.is_none()));
+        let (_, size): (u64, u64) = intact.map(|(_, it)| (it.version[DATA] & !HEALING, it.size)).max()?;
+        (size > 0).then_some(size)
+    }
+
     /// Whether a brick is stale although no mark or lock shows a change, as after a power cut.
     pub fn is_stale_unmarked(&self) -> bool {
         let is_quiet: bool = self.select(|it| it.locks > 0 || it.dirty != [0; 2]).is_empty();
@@ -328,5 +335,18 @@ mod tests {
         );
         assert_eq!(lengths(1, [3, 1, 2]), (2048, vec![0, 2]));
         assert_eq!(verdict([file(1, 3000, 3, 1), file(1, 3000, 1, 1), Err(Errno::NOTCONN)]), (0, vec![]));
+    }
+
+    #[test]
+    fn empty_copies_do_not_outvote_the_last_real_one() {
+        let real = version::next(3, 5, BrickSet::first(3));
+        let empty = |brick| file(version::outdated(real, brick), 0, 0, 0);
+        assert_eq!(verdict([file(real, 10, 1, 1), empty(1), empty(2)]), (0, vec![]));
+    }
+
+    #[test]
+    fn an_unreadable_file_has_the_size_of_its_latest_fragment() {
+        let fragments = [file(1, 0, 0, 1), file(5, 3000, 3, 1), file(4, 0, 0, 0)];
+        assert_eq!(Health::new(fragments.into(), 2).latest_size(), Some(3000));
     }
 }

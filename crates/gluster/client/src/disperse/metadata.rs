@@ -78,8 +78,8 @@ type VoteKey = fn(&RawReply) -> Result<Xattrs, Errno>;
 impl DisperseSet {
     /// Sends a request to the good bricks under a lock, and returns the answer that most give, with the file's
     /// size. If the answers differ in their `key`, the bricks' metadata is reconciled first. An inode without
-    /// enough good bricks gets its latest brick's answer, so that it can be listed and removed, and a size only
-    /// if enough bricks agree on its data.
+    /// enough good bricks gets its latest brick's answer, so that it can be listed and removed, and the size
+    /// that its latest fragment records.
     pub(super) async fn ask_good<K: PartialEq>(
         self: &Arc<Self>,
         caller: &Caller<'_>,
@@ -104,11 +104,11 @@ impl DisperseSet {
             if !is_intact {
                 let latest: BrickSet = transaction.found().latest_in_metadata();
                 let current = groups.iter().map(|group| group.intersection(latest)).find(|it| !it.is_empty());
-                let has_size: bool = !transaction.found().sources(DATA).is_empty();
-                return Ok((
-                    answers.take(current.unwrap_or(groups[0]))?,
-                    has_size.then(|| transaction.size()),
-                ));
+                let size: Option<u64> = match transaction.found().sources(DATA).is_empty() {
+                    true => transaction.found().latest_size(),
+                    false => Some(transaction.size()),
+                };
+                return Ok((answers.take(current.unwrap_or(groups[0]))?, size));
             }
             if groups.len() == 1 || is_reconciled {
                 return Ok((answers.take(groups[0])?, Some(transaction.size())));

@@ -189,12 +189,13 @@ impl SinkEntry<'_> {
                 inode.fragments(inode.present()).map(|(_, it)| it.version[counter] & !version::HEALING);
             versions.max().unwrap_or_default()
         };
-        let data_version: u64 = if has_data { version::outdated(latest(DATA)) } else { latest(DATA) };
+        let data_version: u64 =
+            if has_data { version::outdated(latest(DATA), self.brick) } else { latest(DATA) };
         let mut xdata: Dict<'_> = Dict::from_iter([(&b"gfid-req"[..], Value::Gfid(gfid))]);
         self.set.add_initial_state(
             &mut xdata,
             kind(mode) == FILE,
-            [data_version, version::outdated(latest(METADATA))],
+            [data_version, version::outdated(latest(METADATA), self.brick)],
         );
         self.change(match kind(mode) {
             DIRECTORY => Request::MkDir(MkDir { parent, mode, name, xdata, ..MkDir::default() }),

@@ -27,9 +27,13 @@ pub fn members(bricks: usize, version: u64) -> Option<BrickSet> {
 }
 
 /// A version for an empty copy of an inode whose good copies have `current`: one that they can neither have
-/// nor step from or to.
-pub const fn outdated(current: u64) -> u64 {
-    if current == 0 { 1 } else { current - 1 }
+/// nor step from or to. It differs by `brick` where there is room, so that empty copies cannot outvote a real one.
+pub const fn outdated(current: u64, brick: usize) -> u64 {
+    match current {
+        0 => 1,
+        _ if current > brick as u64 + 1 => current - 1 - brick as u64,
+        _ => current - 1,
+    }
 }
 
 #[cfg(test)]

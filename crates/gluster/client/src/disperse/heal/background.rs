@@ -29,11 +29,13 @@ pub struct BackgroundHeals {
 }
 
 /// Whether a connected brick has missed a finished change. Sizes and names also differ for a moment during a
-/// change, so they do not count alone. A brick that another healer is rebuilding is left to that healer.
+/// change, so they do not count then. A brick that another healer is rebuilding is left to that healer.
 fn has_sink(inode: &Health) -> bool {
     let outdated: BrickSet = inode.select(|it| it.version != inode.version()).difference(inode.healing());
     let is_missing: bool = !inode.absent().is_empty() && inode.is_dirty(METADATA);
-    !inode.good().is_empty() && (is_missing || !outdated.is_empty())
+    let is_changing: bool = inode.locks() > 0 && inode.is_dirty(METADATA);
+    let is_damaged: bool = !is_changing && inode.good().union(inode.healing()) != inode.present();
+    !inode.good().is_empty() && (is_missing || is_damaged || !outdated.is_empty())
 }
 
 impl DisperseSet {
