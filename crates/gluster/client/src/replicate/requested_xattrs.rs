@@ -2,13 +2,17 @@
 
 use gluster_format::dict::{Dict, Value};
 
-/// The requested xattrs of one inode, from each replica whose metadata is not blamed. These replicas can still
+use crate::brick_set::BrickSet;
+
+/// The requested xattrs of one inode, from each replica. Even replicas whose metadata is not blamed can
 /// differ, because a metadata transaction sets no dirty mark while all bricks are up.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct RequestedXattrs {
     /// Replica index, name and value. The value is `None` if the replica lacks the xattr.
     values: Vec<(usize, &'static str, Option<Vec<u8>>)>,
-    /// Every replica has either replied or is blamed.
+    /// The replicas among `values` whose metadata is blamed.
+    blamed: BrickSet,
+    /// Every replica is either a source or blamed by a quorum.
     is_complete: bool,
 }
 
@@ -23,11 +27,25 @@ impl RequestedXattrs {
             keys.iter()
                 .map(move |key| (at, *key, xdata.get(key).and_then(Value::as_bytes).map(<[u8]>::to_vec)))
         };
-        Self { values: replies.into_iter().flat_map(of_replica).collect(), is_complete }
+        Self {
+            values: replies.into_iter().flat_map(of_replica).collect(),
+            blamed: BrickSet::NONE,
+            is_complete,
+        }
     }
 
-    /// Each replica's index and its value of the xattr `key`.
+    /// Leaves the replicas `blamed` out of [`Self::values`].
+    pub fn without(self, blamed: BrickSet) -> Self {
+        Self { blamed, ..self }
+    }
+
+    /// Each unblamed replica's index and its value of the xattr `key`.
     pub fn values(&self, key: &str) -> impl Iterator<Item = (usize, Option<&[u8]>)> {
+        self.all_values(key).filter(|(at, _)| !self.blamed.contains(*at))
+    }
+
+    /// The same for all replicas that have replied.
+    pub fn all_values(&self, key: &str) -> impl Iterator<Item = (usize, Option<&[u8]>)> {
         self.values.iter().filter(move |value| value.1 == key).map(|(at, _, value)| (*at, value.as_deref()))
     }
 

@@ -122,7 +122,7 @@ impl Sharding {
         let work = async {
             match self.check_directories(self.write_marker(&directory, &name, geometry).await) {
                 Ok(()) | Err(Errno::NOSPC) => work.await,
-                Err(Errno::NOENT | Errno::STALE) => Err(Errno::AGAIN),
+                Err(Errno::NOENT | Errno::STALE | Errno::EXIST) => Err(Errno::AGAIN),
                 Err(errno) => Err(errno),
             }
         };
@@ -230,7 +230,7 @@ impl Sharding {
             // Self-heal creates a marker before it copies the xattrs. An interrupted removal can leave only that
             // copy, which stands for any shard.
             let marked: Geometry = marked.unwrap_or(Geometry::new(BLOCK_SIZE_MIN, FILE_SIZE_MAX));
-            geometry = geometry.into_iter().chain([marked]).max_by_key(|geometry| geometry.size);
+            geometry = geometry.into_iter().chain([marked]).max_by_key(|geometry| geometry.shards().end);
         }
         let Some(geometry) = geometry else { return Ok(Outcome::Done) };
         // Self-heal may bring a file back from a disconnected brick, unless its removal was acknowledged.

@@ -280,14 +280,14 @@ impl Volume {
             pairs.flat_map(|(new, old)| new.wrapping_sub(old).to_be_bytes()).collect()
         };
         let differences: Vec<(usize, Vec<u8>)> =
-            found.requested.values(key).map(|(member, old)| (member, difference(old))).collect();
+            found.requested.all_values(key).map(|(member, old)| (member, difference(old))).collect();
         if found.requested.is_complete() && differences.iter().flat_map(|it| &it.1).all(|byte| *byte == 0) {
             return Ok(found.attributes);
         }
         let (gfid, first): (Gfid, &(usize, Vec<u8>)) =
             (found.attributes.gfid, differences.first().ok_or(Errno::IO)?);
         let request = |member: usize| {
-            // Self-heal overwrites the value of a blamed replica.
+            // A replica that did not answer the lookup fails this call too, and is blamed.
             let (_, difference) = differences.iter().find(|(other, _)| *other == member).unwrap_or(first);
             let values: Dict<'_> = Dict::from_iter([(key.as_bytes(), Value::Binary(difference.into()))]);
             let xdata: Dict<'_> = Dict::from_iter([(WITH_MODE.as_bytes(), Value::Int(1))]);

@@ -133,3 +133,12 @@ fn a_handle_that_a_killed_brick_has_left_does_not_keep_the_shards() {
         check(&sharded(1, replication), "c0 Write a w1 w2; within 12: kill b0; c0 Unlink a");
     }
 }
+
+#[test]
+fn a_replica_that_only_one_brick_blames_gets_the_right_size() {
+    check(
+        &sharded(1, Replication::Three),
+        "c0 Write a w0; cut b2; on c0>b0 XattrOp #1 dirty [0, -1, 0]: kill c0; c0 Write a t0; mend
+         c1 Write a w0 !; cut b0; c1 Stat a !",
+    );
+}
