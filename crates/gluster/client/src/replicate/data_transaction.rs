@@ -99,13 +99,12 @@ impl Replicate {
             return Err(Errno::IO);
         }
         if !missed.is_empty() {
-            self.blame_on_thin_arbiter(missed, TransactionType::Data).await?;
-            let recorded = self.update_data_changelogs(transaction, kept, 0, missed).await.succeeded();
+            let record = Box::pin(self.update_data_changelogs(transaction, kept, 0, missed));
+            let recorded = self.blame_on_thin_arbiter(missed, TransactionType::Data, record).await;
             self.invalidate_readable(missed);
-            if !self.has_quorum(recorded) {
+            if !self.has_quorum(recorded?.succeeded()) {
                 return Err(Errno::NOTCONN);
             }
-            self.blame_on_thin_arbiter(missed, TransactionType::Data).await?;
         }
         progress.in_sync = kept;
         Ok(())

@@ -153,27 +153,30 @@ impl Replicate {
         if replied.iter().any(|brick| counts[brick] != [0; 3]) { Err(Errno::IO) } else { Ok(()) }
     }
 
-    /// Makes the thin arbiter blame the brick `missed`. Fails with EIO if it blames the other one.
+    /// Makes the thin arbiter blame the brick `missed`, and then runs `record`, in which the remaining brick does the
+    /// same. Fails with EIO if the thin arbiter blames that one, so a stale brick never blames the good one.
     ///
-    /// A transaction calls this before the remaining brick records the blame, so that a stale brick never blames
-    /// the good one. It calls this again afterwards, because a healer that has found the brick's index empty in
-    /// between may have cleared the counts.
-    pub(super) async fn blame_on_thin_arbiter(
+    /// The lock covers both steps. A healer that came between them would find the brick's index empty, and clear the counts.
+    pub(super) async fn blame_on_thin_arbiter<T>(
         &self,
         missed: BrickSet,
         kind: TransactionType,
-    ) -> Result<(), Errno> {
-        let Some(arbiter) = self.thin_arbiter.as_ref().filter(|_| missed.len() == 1) else { return Ok(()) };
+        record: impl Future<Output = T>,
+    ) -> Result<T, Errno> {
+        let Some(arbiter) = self.thin_arbiter.as_ref().filter(|_| missed.len() == 1) else {
+            return Ok(record.await);
+        };
         let mut counts: Counts = NO_COUNTS;
         missed.iter().for_each(|brick| counts[brick][kind as usize] = 1);
         let blame = async {
             let file: ArbiterFile<'_> = self.arbiter_file(arbiter).await?;
-            file.with_lock(MODIFY_DOMAIN, file.add(counts)).await
+            let both = async {
+                file.add(counts).await?;
+                Ok(record.await)
+            };
+            file.with_lock(MODIFY_DOMAIN, both).await
         };
-        Box::pin(blame)
-            .await
-            .map(drop)
-            .map_err(|errno| if errno == Errno::INVAL { Errno::IO } else { Errno::NOTCONN })
+        Box::pin(blame).await.map_err(|errno| if errno == Errno::INVAL { Errno::IO } else { Errno::NOTCONN })
     }
 
     /// Reads the counts before a crawl of the brick `source`. Returns `None` unless they blame the other brick.

@@ -302,38 +302,46 @@ impl Replicate {
         let mut recorded = BrickSet::NONE;
         if self.has_quorum(done.intersection(verdict.replied))
             && !done.intersection(verdict.sources).is_empty()
-            && self.blame_on_thin_arbiter(missed, transaction.kind).await.is_ok()
         {
-            for (gfid, name) in &transaction.targets {
-                let (gfid, name) = (Uuid::from_bytes(*gfid), String::from_utf8_lossy(name));
-                let (missed, why) = (self.describe_bricks(missed), replies.error());
-                tracing::warn!(%gfid, %name, missed, ?why, "an operation did not reach all bricks; the inode is marked for self-heal");
-            }
-            // A symbolic link is healed completely with its name. Blaming it would make the healer look for
-            // file data.
-            if let Some((gfid, kind)) = transaction.creates.filter(|(_, kind)| *kind != SYMBOLIC_LINK) {
-                // A brick that did not reply, or that has the name, may have the inode, and other clients may
-                // have written to it there.
-                let lacking =
-                    missed.difference(replies.unreachable()).difference(replies.failed_with(Errno::EXIST));
-                self.blame_for_new_inode(
-                    &held.owner,
-                    done.intersection(held.connected.still_connected()),
-                    lacking,
-                    gfid,
-                    kind,
-                )
-                .await;
-            }
-            recorded = self.update_changelogs(held, done, transaction, -1, missed).await.replied;
+            let record = Box::pin(self.record_missed(held, transaction, done, replies));
+            recorded = self.blame_on_thin_arbiter(missed, transaction.kind, record).await.unwrap_or_default();
             self.invalidate_readable(missed);
         }
         guard.into_iter().for_each(|guard| self.unlock(guard));
-        if self.has_quorum(recorded) {
-            self.blame_on_thin_arbiter(missed, transaction.kind).await
-        } else {
-            Err(Errno::NOTCONN)
+        if self.has_quorum(recorded) { Ok(()) } else { Err(Errno::NOTCONN) }
+    }
+
+    /// Makes the bricks `done` blame those that have not succeeded. Returns the bricks that have recorded that.
+    async fn record_missed(
+        &self,
+        held: &HeldLocks<'_>,
+        transaction: &Transaction<'_>,
+        done: BrickSet,
+        replies: &Replies,
+    ) -> BrickSet {
+        let missed: BrickSet = self.all().difference(replies.succeeded());
+        for (gfid, name) in &transaction.targets {
+            let (gfid, name) = (Uuid::from_bytes(*gfid), String::from_utf8_lossy(name));
+            let (missed, why) = (self.describe_bricks(missed), replies.error());
+            tracing::warn!(%gfid, %name, missed, ?why, "an operation did not reach all bricks; the inode is marked for self-heal");
         }
+        // A symbolic link is healed completely with its name. Blaming it would make the healer look for
+        // file data.
+        if let Some((gfid, kind)) = transaction.creates.filter(|(_, kind)| *kind != SYMBOLIC_LINK) {
+            // A brick that did not reply, or that has the name, may have the inode, and other clients may
+            // have written to it there.
+            let lacking =
+                missed.difference(replies.unreachable()).difference(replies.failed_with(Errno::EXIST));
+            self.blame_for_new_inode(
+                &held.owner,
+                done.intersection(held.connected.still_connected()),
+                lacking,
+                gfid,
+                kind,
+            )
+            .await;
+        }
+        self.update_changelogs(held, done, transaction, -1, missed).await.replied
     }
 
     /// Updates the changelogs on the bricks `on`: adds `dirty` to the dirty mark, and 1 to the pending count
