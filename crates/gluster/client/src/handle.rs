@@ -90,6 +90,8 @@ struct HandleState {
     /// A lock could not be reacquired after a brick was disconnected.
     has_lost_locks: bool,
     is_closed: bool,
+    /// The number of operations for which a brick has lacked a descriptor.
+    degraded_uses: u32,
     /// The flags of open(2) that a layer above DHT implements, and the bricks must not see.
     withheld_flags: u32,
 }
@@ -102,6 +104,7 @@ impl Handle {
             locks: Vec::new(),
             has_lost_locks: false,
             is_closed: false,
+            degraded_uses: 0,
             withheld_flags: 0,
         };
         let handle = Arc::new(Self { inode, flags, opened: opened.into(), reopen_lock: ().into() });
@@ -175,6 +178,16 @@ impl Handle {
         let before = locks.len();
         locks.retain(|known| *known.owner != *owner);
         locks.len() < before
+    }
+
+    /// Counts an operation, and returns whether to try again to open the file on the bricks that lack a descriptor.
+    /// Self-heal may have given them the file since.
+    pub(crate) fn is_reopen_due(&self) -> bool {
+        const INTERVAL: u32 = 64;
+        let mut opened = self.opened();
+        let is_degraded: bool = opened.fds.is_open() && opened.fds.contains(&ANONYMOUS_FD);
+        opened.degraded_uses = opened.degraded_uses.wrapping_add(is_degraded.into());
+        is_degraded && opened.degraded_uses.is_multiple_of(INTERVAL)
     }
 
     pub(crate) fn close(&self) {

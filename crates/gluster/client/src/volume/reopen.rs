@@ -31,7 +31,7 @@ impl Volume {
     /// EBADFD if a POSIX lock held through the handle has been lost.
     pub(super) async fn current_fds(&self, handle: &Handle) -> Result<Fds, Errno> {
         let is_elsewhere = || handle.fds().subvolume != handle.inode.subvolume();
-        if handle.connected().epoch != self.transport.epoch() || is_elsewhere() {
+        if handle.connected().epoch != self.transport.epoch() || is_elsewhere() || handle.is_reopen_due() {
             let _guard = handle.reopen_lock.lock().await;
             if !handle.is_closed() {
                 self.reopen_handle(handle).await;
@@ -49,11 +49,15 @@ impl Volume {
             // No brick of the new subvolume has the file open yet.
             (fds, known.connections) =
                 (vec![ANONYMOUS_FD; replicate.replica_count()], vec![None; replicate.replica_count()]);
-        } else if known.epoch == now.epoch {
+        } else if known.epoch == now.epoch && !fds.contains(&ANONYMOUS_FD) {
             return;
         }
-        let is_new =
-            |at: &usize| now.connections[*at].is_some() && now.connections[*at] != known.connections[*at];
+        let unopened: BrickSet =
+            (0..fds.len()).filter(|at| old.is_open() && fds[*at] == ANONYMOUS_FD).collect();
+        let is_new = |at: &usize| {
+            now.connections[*at].is_some()
+                && (now.connections[*at] != known.connections[*at] || unopened.contains(*at))
+        };
         let reconnected: BrickSet = (0..fds.len()).filter(is_new).collect();
         let (gfid, flags) = (handle.inode.gfid, handle.flags & !CREATION_FLAGS);
         let opened = if old.is_open() { reconnected } else { BrickSet::NONE };
