@@ -224,7 +224,8 @@ impl Index {
         }
     }
 
-    /// Runs after an xattrop. Removes the inode from each index whose changelog is zero again.
+    /// Runs after an xattrop. Removes the inode from each index whose changelog is zero again, and
+    /// restores a pending entry that was removed by hand.
     pub fn after_xattrop(
         &self,
         gfid: &Gfid,
@@ -243,6 +244,8 @@ impl Index {
                     self.remove(&path, AtFlags::empty())?;
                 }
                 is_healed |= index_kind == IndexKind::Pending;
+            } else if is_zero == Some(false) && index_kind == IndexKind::Pending {
+                self.add_entry(index_kind, &format!("{}/{name}", index_kind.directory_name()))?;
             }
         }
         if let Some(entry) = request_xdata.text("glusterfs.xattrop-entry-delete") {

@@ -4,6 +4,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use gluster_format::ROOT;
+use gluster_format::brick::ANONYMOUS_INODE_DIR_PREFIX;
 use gluster_format::fop::LockRange;
 use gluster_format::iatt::Iatt;
 use gluster_format::lease::SHARD_XATTR_PREFIX;
@@ -88,6 +89,10 @@ impl FileSystem {
         parent: &Inode,
         name: &[u8],
     ) -> Result<(Arc<Inode>, Iatt), Errno> {
+        // Self-heal keeps files there whose own directories would have denied access.
+        if parent.gfid == gluster_format::ROOT && name.starts_with(ANONYMOUS_INODE_DIR_PREFIX.as_bytes()) {
+            return Err(Errno::PERM);
+        }
         match &self.sharding {
             Some(sharding) => Box::pin(sharding.lookup(caller, parent, name)).await,
             None => self.volume.lookup(caller, parent, name).await,

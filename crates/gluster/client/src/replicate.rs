@@ -71,7 +71,7 @@ pub(crate) struct Replicate {
     has_granular_entry_heal: bool,
     /// `strict-locks`: POSIX locks are not reacquired unless a quorum of bricks has held them throughout.
     has_strict_locks: bool,
-    /// `ensure-durability`: data is flushed to disk before the post-op clears the dirty mark.
+    /// `ensure-durability`: data is flushed to disk before a post-op or a healer clears the changelog.
     ensures_durability: bool,
     blames: readable::BlameCounter,
     missed_lookups: missed_lookups::MissedLookups,

@@ -122,6 +122,11 @@ impl Replicate {
             ((_, Some(LookupMismatch::Name)), Loc::Name(parent, name)) => {
                 Box::pin(self.reconcile_name(caller, parent, name)).await
             }
+            // No changelog records this difference, so the self-heal daemon will not find it.
+            ((Ok(found), Some(LookupMismatch::Attributes)), _) => {
+                self.heal_in_background(found.attributes.gfid);
+                Ok(found)
+            }
             ((found, _), _) => found,
         }
     }
@@ -229,10 +234,9 @@ impl Replicate {
         parent: Gfid,
         name: &[u8],
     ) -> Result<LookupResult, Errno> {
-        if self.up() == self.all() {
-            // If the heal fails, the directory's changelog decides below.
-            let _ = Box::pin(self.heal_name(parent, name)).await;
-        }
+        // If the heal fails otherwise, the directory's changelog decides below.
+        let is_split: bool =
+            self.up() == self.all() && Box::pin(self.heal_name(parent, name)).await == Err(Errno::IO);
         let held = self.lock(vec![Lock::Entry { domain: &self.name, directory: parent, name }]).await?;
         let epoch = self.readable_epoch();
         let sources = self.entry_readable(caller, parent).await;
@@ -244,6 +248,9 @@ impl Replicate {
             )
             .await;
         self.unlock(held);
+        if is_split && !answers.failed_with(Errno::NODATA).is_empty() {
+            return Err(Errno::IO);
+        }
         let (sources, mut replies) = (sources?, self.decode_lookups(&answers)?);
         let sources_with_name = bricks_of(&replies).intersection(sources);
         let sources_without_name = answers.absent().intersection(sources);
@@ -363,10 +370,17 @@ impl Replicate {
         let mut requested: RequestedXattrs = RequestedXattrs::default();
         if !self.requested_xattrs.is_empty() && kind(mode) == FILE {
             let is_source = |at: usize, other| readable.metadata.contains(at) || std::ptr::eq(other, reply);
-            let sources = replies.iter().filter(|(at, other)| is_source(*at, other));
-            let known: BrickSet = present.union(self.accused(replies, TransactionType::Metadata));
-            let sources = sources.map(|(at, reply)| (*at, &reply.xdata));
-            requested = RequestedXattrs::new(self.requested_xattrs, sources, known == self.all());
+            let sources: BrickSet =
+                replies.iter().filter(|(at, other)| is_source(*at, other)).map(|(at, _)| *at).collect();
+            // A replica that fewer bricks blame is a source again while those are down.
+            let stale = self.accused(replies, TransactionType::Metadata).iter();
+            let stale: BrickSet = stale
+                .filter(|at| self.is_blamed_by_quorum(replies, TransactionType::Metadata, *at))
+                .collect();
+            let xdata = replies.iter().map(|(at, reply)| (*at, &reply.xdata));
+            requested =
+                RequestedXattrs::new(self.requested_xattrs, xdata, sources.union(stale) == self.all())
+                    .without(present.difference(sources));
         }
         let sizes =
             replies.iter().filter(|(at, _)| readable.data.contains(*at)).map(|(_, it)| it.body.pre.size);

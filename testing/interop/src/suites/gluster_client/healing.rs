@@ -50,6 +50,9 @@ pub const SCENARIOS: &[Scenario<GlusterContext>] = &[
     story!("quorum-with-arbiter", ALL),
     story!("read-child", ALL),
     story!("lost-appends", ALL),
+    story!("unusual-changelogs", ALL),
+    story!("private-directory", ALL),
+    story!("reopen-after-heal", &[(Lockstep, Lockstep)]),
     scenario("afr-read-local", false, |_| reads_local_brick()),
 ];
 

@@ -40,11 +40,27 @@ impl Replicate {
         self.self_heal.anonymous_dir.as_ref().is_some_and(|anonymous_dir| anonymous_dir.gfid == directory)
     }
 
+    /// Makes sure that `sink` has the directory. If it is new there, the other bricks get it too, as with upstream.
     pub(super) async fn create_anonymous_dir(
+        &self,
+        sink: usize,
+        anonymous_dir: &AnonymousInodeDir,
+    ) -> Result<(), Errno> {
+        if self.create_anonymous_dir_on(sink, anonymous_dir).await? {
+            for other in self.up().iter().filter(|other| *other != sink) {
+                // A brick that misses this gets the directory when it is a sink itself.
+                let _ = self.create_anonymous_dir_on(other, anonymous_dir).await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether the directory is new.
+    async fn create_anonymous_dir_on(
         &self,
         member: usize,
         anonymous_dir: &AnonymousInodeDir,
-    ) -> Result<(), Errno> {
+    ) -> Result<bool, Errno> {
         let xdata = Dict::from_iter([(&b"gfid-req"[..], Value::Gfid(anonymous_dir.gfid))]);
         let name = anonymous_dir.name.as_bytes().into();
         let request = MkDir { parent: ROOT, mode: 0o755, name, xdata: xdata.clone(), ..MkDir::default() };
@@ -57,9 +73,9 @@ impl Replicate {
                     xdata,
                     ..Lookup::default()
                 };
-                self.healer(member).call(Request::Lookup(request)).await.map(drop)
+                self.healer(member).call(Request::Lookup(request)).await.map(|_| false)
             }
-            made => made.map(drop),
+            made => made.map(|_| true),
         }
     }
 
@@ -90,8 +106,8 @@ impl Replicate {
         }
     }
 
-    /// Removes a parked file that an administrator has given up. Parked on several bricks, it would be kept
-    /// as the victim of an interrupted rename.
+    /// Removes the parked name of a file that has a proper one again, or that an administrator has given up. Parked
+    /// on several bricks, it would be kept as the victim of an interrupted rename.
     pub(super) async fn unpark(&self, sink: usize, file: &BrickCopy) {
         if let Some(anonymous_dir) = &self.self_heal.anonymous_dir {
             self.healer(sink).remove_internal_entry(anonymous_dir.gfid, &parked_name(file), false).await;

@@ -6,6 +6,8 @@ use std::sync::{Arc, Mutex, Weak};
 use gluster_format::Gfid;
 
 use super::locked;
+use crate::Errno;
+use crate::brick_set::BrickSet;
 use crate::heal_queue::HealQueue;
 use crate::replicate::Replicate;
 
@@ -26,7 +28,7 @@ impl BackgroundHeals {
 impl Replicate {
     /// Starts or queues a background self-heal of the inode `gfid`. Does nothing if the volume's options
     /// allow a mount to heal neither data, metadata nor entries.
-    pub(super) fn heal_in_background(&self, gfid: Gfid) {
+    pub(in crate::replicate) fn heal_in_background(&self, gfid: Gfid) {
         let options = &self.self_heal.options;
         if options.from_mount.contains(&true)
             && let Some(this) = self.self_heal.background.replica_set.upgrade()
@@ -43,8 +45,12 @@ impl Replicate {
     async fn run_heal_queue(self: Arc<Self>, first: Gfid) {
         let mut next = Some(first);
         while let Some(gfid) = next {
-            // After a failure the inode stays in the bricks' indices, for the self-heal daemon.
-            let _ = self.heal(gfid, self.self_heal.options.from_mount).await;
+            if self.heal(gfid, self.self_heal.options.from_mount).await == Err(Errno::IO) {
+                // Adding zero restores a lost index entry, so that `heal info` shows the split-brain.
+                for member in self.up().iter() {
+                    let _ = self.add_blame(member, gfid, &[], 0, BrickSet::NONE).await;
+                }
+            }
             next = locked(&self.self_heal.background.queue).next_after(gfid);
         }
     }

@@ -239,6 +239,9 @@ impl Replicate {
     }
 
     async fn flush_sinks(&self, job: &HealJob, plan: &DataHealPlan, copied: &mut CopyResult) {
+        if !self.ensures_durability {
+            return;
+        }
         let request = |_| Request::Fsync(Fsync { gfid: job.gfid, fd: ANONYMOUS_FD, ..Fsync::default() });
         let stable = self
             .call(plan.sinks.difference(copied.failed), &self.healer_caller(), &[], request)

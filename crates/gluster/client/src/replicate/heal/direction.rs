@@ -9,6 +9,8 @@ pub(super) struct PendingMatrix {
     pub pending: Vec<Vec<i32>>,
     /// Each brick's dirty count: transactions that started and may not have finished.
     pub dirty: Vec<i32>,
+    /// The bricks on which self-blame marks an empty copy.
+    pub unfilled: BrickSet,
 }
 
 /// The sources and sinks that follow from a [`PendingMatrix`].
@@ -21,6 +23,9 @@ pub(super) struct Direction {
     pub forgiven: BrickSet,
     /// The bricks that a source blames.
     pub sinks: BrickSet,
+    /// Bricks that may have changes which the sources lack. Either their blame of a source is disregarded only because
+    /// they blame themselves too, or they blame each other while no source blames any brick.
+    pub rivals: BrickSet,
     /// For each brick, the number of transactions that it has seen start but not finish (AFR's witness
     /// count).
     pub witness: Vec<i64>,
@@ -43,15 +48,34 @@ impl PendingMatrix {
         let is_sink = |accused: &usize| {
             sources.iter().any(|accuser| !blames_itself(accuser) && blames(accuser, *accused))
         };
-        let sinks = all.clone().filter(is_sink).collect();
+        let sinks: BrickSet = all.clone().filter(is_sink).collect();
         // A brick that blames itself may be a sink whose heal was interrupted.
         let sane: BrickSet = all.clone().filter(|replica| !blames_itself(*replica)).collect();
         let accusers = |accused: usize| -> BrickSet {
             all.clone().filter(|accuser| blames(*accuser, accused)).collect()
         };
-        let clean: BrickSet = all.clone().filter(|replica| accusers(*replica).is_empty()).collect();
+        // GlusterFS before 3.6 marked a transaction in progress by self-blame.
+        let is_clean = |replica: &usize| {
+            accusers(*replica).difference(BrickSet::one(*replica).difference(self.unfilled)).is_empty()
+        };
+        let clean: BrickSet = all.clone().filter(is_clean).collect();
         let forgiven: BrickSet = sane.iter().filter(|replica| are_too_few(accusers(*replica))).collect();
         sources = [clean, forgiven].into_iter().find(|some| !some.is_empty()).unwrap_or(sources);
+        let is_last_resort: bool = clean.is_empty() && forgiven.is_empty();
+        let is_rival = |replica: &usize| match is_last_resort {
+            true => {
+                !self.unfilled.contains(*replica) && sources.iter().any(|source| blames(*replica, source))
+            }
+            false => {
+                !sources.iter().any(blames_others)
+                    && forgiven.contains(*replica)
+                    && sane
+                        .difference(sources)
+                        .iter()
+                        .any(|other| blames(*replica, other) && blames(other, *replica))
+            }
+        };
+        let rivals: BrickSet = all.clone().filter(is_rival).collect();
         let no_brick_blames_others = !all.clone().any(blames_others);
         let witness = all.clone().map(|accuser| {
             // A source that is blamed was forgiven, which means that a transaction was interrupted.
@@ -69,7 +93,7 @@ impl PendingMatrix {
             }
             count
         });
-        Direction { sources, forgiven, sinks, witness: witness.collect() }
+        Direction { sources, forgiven, sinks, rivals, witness: witness.collect() }
     }
 }
 
@@ -78,8 +102,11 @@ mod tests {
     use super::*;
 
     fn direction(by: [[i32; 3]; 3]) -> (BrickSet, BrickSet) {
-        let blames =
-            PendingMatrix { pending: by.iter().map(|row| row.to_vec()).collect(), dirty: vec![0; 3] };
+        let blames = PendingMatrix {
+            pending: by.iter().map(|row| row.to_vec()).collect(),
+            dirty: vec![0; 3],
+            unfilled: BrickSet::NONE,
+        };
         let found = blames.direction(|accusers| accusers.len() < 2);
         (found.sources, found.sinks)
     }
@@ -89,8 +116,11 @@ mod tests {
     /// changelogs.
     #[test]
     fn a_forgiven_brick_counts_as_interrupted() {
-        let blames =
-            PendingMatrix { pending: vec![vec![0, 0, 0], vec![1, 0, 1], vec![0, 1, 0]], dirty: vec![0; 3] };
+        let blames = PendingMatrix {
+            pending: vec![vec![0, 0, 0], vec![1, 0, 1], vec![0, 1, 0]],
+            dirty: vec![0; 3],
+            unfilled: BrickSet::NONE,
+        };
         assert_eq!(blames.direction(|accusers| accusers.len() < 2).witness, [1; 3]);
     }
 
@@ -105,7 +135,51 @@ mod tests {
         assert_eq!(direction([[0, 1, 1], [1, 0, 1], [1, 1, 0]]).0, BrickSet::NONE);
         // Each brick has a single accuser, so no quorum acknowledged a change without it.
         assert_eq!(direction([[0, 1, 0], [0, 0, 1], [1, 0, 0]]).0, some(&[0, 1, 2]));
-        // A brick that blames itself is no source while there is a clean one.
-        assert_eq!(direction([[1, 1, 0], [0; 3], [0; 3]]), (some(&[2]), BrickSet::NONE));
+        // A healer's empty copy is no source, even if the bricks that blame it are such copies too.
+        assert_eq!(direction([[1, 1, 0], [1, 1, 0], [0; 3]]).0, some(&[2]));
+    }
+
+    #[test]
+    fn self_blame_alone_is_an_unfinished_transaction() {
+        let of = |pending: [[i32; 2]; 2]| {
+            PendingMatrix {
+                pending: pending.map(Vec::from).into(),
+                dirty: vec![0; 2],
+                unfilled: BrickSet::NONE,
+            }
+            .direction(|_| false)
+        };
+        let unfinished = of([[0, 0], [0, 32]]);
+        assert_eq!(unfinished.sources, BrickSet::first(2));
+        assert!(unfinished.witness[1] > unfinished.witness[0]);
+        let contested = of([[0, 1], [1, 1]]);
+        assert_eq!((contested.sources, contested.rivals), (BrickSet::one(0), BrickSet::one(1)));
+        assert_eq!(of([[0, 1], [0, 1]]).rivals, BrickSet::NONE);
+    }
+
+    #[test]
+    fn bricks_that_only_blame_each_other_are_rivals() {
+        let rivals = |pending: [[i32; 3]; 3]| {
+            PendingMatrix {
+                pending: pending.map(Vec::from).into(),
+                dirty: vec![0; 3],
+                unfilled: BrickSet::NONE,
+            }
+            .direction(|by| by.len() < 2)
+            .rivals
+        };
+        assert_eq!(rivals([[0, 1, 0], [1, 0, 0], [0, 0, 0]]), BrickSet::first(2));
+        assert_eq!(rivals([[0, 1, 0], [1, 0, 0], [1, 0, 0]]), BrickSet::NONE);
+        assert_eq!(rivals([[0, 1, 1], [1, 0, 1], [1, 0, 0]]), BrickSet::NONE);
+    }
+
+    #[test]
+    fn an_emptied_brick_is_a_sink_before_another_blames_it() {
+        let blames = PendingMatrix {
+            pending: vec![vec![1, 0], vec![0, 0]],
+            dirty: vec![0; 2],
+            unfilled: BrickSet::one(0),
+        };
+        assert_eq!(blames.direction(|_| false).sources, BrickSet::one(1));
     }
 }

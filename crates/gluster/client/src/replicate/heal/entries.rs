@@ -7,6 +7,7 @@ use gluster_format::fop::{ANONYMOUS_FD, Fsync, Lookup, Request};
 use uuid::Uuid;
 
 use super::ENTRY_CHANGES_INDEX;
+use super::direction::Direction;
 use super::{BrickCopy, HealJob, HealOutcome, blamed};
 use crate::Errno;
 use crate::brick_set::BrickSet;
@@ -31,8 +32,8 @@ impl Replicate {
     /// The bricks that are sources for a directory's entries. If all are blamed, all are sources and their
     /// entries are merged; that fails with ENOTCONN unless every brick is connected.
     pub(super) fn entry_sources(&self, job: &HealJob, copies: &[BrickCopy]) -> Result<BrickSet, Errno> {
-        let sources = self.direction_of(job, copies, TransactionType::Entry).sources;
-        let sources = if sources.is_empty() { job.members } else { sources };
+        let Direction { sources, rivals, .. } = self.direction_of(job, copies, TransactionType::Entry);
+        let sources: BrickSet = if sources.is_empty() { job.members } else { sources.union(rivals) };
         if job.is_partial() && sources == job.members { Err(Errno::NOTCONN) } else { Ok(sources) }
     }
 

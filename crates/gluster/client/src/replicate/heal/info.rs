@@ -104,9 +104,14 @@ impl Replicate {
         if present != self.all() {
             return Some(HealStatus::Pending);
         }
-        if counters.iter().any(|counter| self.direction(copies, *counter).sources.is_empty())
-            || copies.iter().any(|other| other.kind() != copies[0].kind())
-        {
+        let is_split = |counter: &TransactionType| {
+            let sources: BrickSet = self.direction(copies, *counter).sources;
+            // A directory whose copies are all blamed alike is merged, as in any entry split-brain.
+            sources.is_empty()
+                || *counter == TransactionType::Entry
+                    && sources.intersection(blamed(copies, *counter)) == self.all()
+        };
+        if counters.iter().any(is_split) || copies.iter().any(|other| other.kind() != copies[0].kind()) {
             return Some(HealStatus::SplitBrain);
         }
         if is_pending && copies.iter().any(|copies| copies.has_healer) {

@@ -103,7 +103,13 @@ impl Replicate {
         let row =
             |by: &BrickCopy| (0..copies.len()).map(|replica| by.pending(replica)[counter as usize]).collect();
         let dirty = copies.iter().map(|copies| copies.dirty[counter as usize]).collect();
-        PendingMatrix { pending: copies.iter().map(row).collect(), dirty }
+        // A healer's new copy blames itself for everything. So does the root of an emptied brick.
+        let is_unfilled = |at: &usize| {
+            copies[*at].blames(*at, TransactionType::Metadata)
+                || copies[*at].attributes.gfid == gluster_format::ROOT
+        };
+        let unfilled: BrickSet = (0..copies.len()).filter(is_unfilled).collect();
+        PendingMatrix { pending: copies.iter().map(row).collect(), dirty, unfilled }
             .direction(|accusers| self.quorum_count() > 0 && !self.has_quorum(accusers))
     }
 
@@ -123,6 +129,7 @@ impl Replicate {
         Direction {
             sources: job.members.difference(sinks),
             forgiven: BrickSet::NONE,
+            rivals: BrickSet::NONE,
             sinks,
             witness: vec![0; copies.len()],
         }
@@ -139,6 +146,19 @@ impl Replicate {
     ) -> Result<(), Errno> {
         let values = self.changelog_delta(counters, 0, by, whom);
         self.healer(on).call(Request::XattrOp(XattrOp { gfid, values, ..XattrOp::default() })).await.map(drop)
+    }
+
+    /// Subtracts `count` from the dirty mark on the brick `on`.
+    pub(super) async fn clear_dirty(
+        &self,
+        job: &HealJob,
+        on: usize,
+        counter: TransactionType,
+        count: i32,
+    ) -> Result<(), Errno> {
+        let values: Dict<'_> = self.changelog_delta(&[counter], count.wrapping_neg(), 0, BrickSet::NONE);
+        let request = XattrOp { gfid: job.gfid, values, ..XattrOp::default() };
+        self.call_for_job(job, on, Request::XattrOp(request)).await.map(drop)
     }
 
     /// Makes every other brick blame the `sinks`, unless it does already, and updates the copies to match.

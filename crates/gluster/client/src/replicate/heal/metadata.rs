@@ -4,6 +4,7 @@ use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{RemoveXattr, Request, SetAttr, SetXattr};
 
+use super::job::blamed;
 use super::{BrickCopy, HealJob, HealOutcome};
 use crate::Errno;
 use crate::brick_set::BrickSet;
@@ -25,12 +26,17 @@ impl Replicate {
     }
 
     async fn heal_metadata_locked(&self, job: &HealJob) -> Result<HealOutcome, Errno> {
-        let copies = self.inspect(job).await?;
+        let mut copies: Vec<BrickCopy> = self.inspect(job).await?;
         let sources = self.metadata_sources(job, &copies);
         let source = sources.iter().next().ok_or(job.no_source())?;
         let sinks = job.members.difference(sources);
         if sinks.is_empty() {
             return Ok(HealOutcome::InUse);
+        }
+        let is_dirty = |copy: &BrickCopy| copy.dirty[TransactionType::Metadata as usize] != 0;
+        if blamed(&copies, TransactionType::Metadata).is_empty() && !copies.iter().any(is_dirty) {
+            // Nothing else would lead a healer back to a half-changed sink.
+            self.blame_sinks(job, &mut copies, TransactionType::Metadata, sinks).await?;
         }
         let failed = self.copy_metadata(job, &copies, source, sinks).await;
         self.set_times(sinks.difference(failed), job.gfid, &copies[source].attributes).await;

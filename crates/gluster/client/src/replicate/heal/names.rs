@@ -83,6 +83,10 @@ impl Replicate {
         if let Some(errno) = job.members.iter().find_map(error) {
             return Err(errno.into());
         }
+        if resolution.is_none() && self.has_foreign_type(self.entry_sources(job, &parent)?, &lookups) {
+            self.report_split_brain(directory, name).await;
+            return Err(Errno::IO.into());
+        }
         let found = |replica: usize| with_gfid(&lookups[replica]);
         let mut copies = self.claims(job, &parent, &lookups, resolution.is_some())?;
         if self.undo_partial_directory_rename(job, name, &lookups, &mut copies).await?
@@ -113,6 +117,15 @@ impl Replicate {
             }
         }
         Ok(())
+    }
+
+    /// Whether a source has an entry without a gfid, whose type differs from that on another source. With overlapping
+    /// quorums such an entry was never acknowledged, and counts as the remains of an interrupted creation.
+    fn has_foreign_type(&self, sources: BrickSet, lookups: &[Result<BrickCopy, Errno>]) -> bool {
+        let entries = || sources.iter().filter_map(|source| lookups[source].as_ref().ok());
+        let mut foreign = entries().filter(|entry| entry.attributes.gfid == Gfid::default());
+        !self.intersects_every_quorum(self.all())
+            && foreign.any(|entry| entries().any(|other| other.kind() != entry.kind()))
     }
 
     /// Returns the candidates when self-heal decides which inode a directory entry should refer to: each is a

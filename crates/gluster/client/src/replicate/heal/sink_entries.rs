@@ -194,6 +194,10 @@ impl Replicate {
                 Request::MkNod(MkNod { parent, dev, mode, name: name.into(), xdata, ..MkNod::default() })
             }
         };
-        self.call_for_job(job, sink, request).await.map(drop)
+        self.call_for_job(job, sink, request).await?;
+        if is_known && !self.is_anonymous_dir(parent) {
+            self.unpark(sink, wanted).await;
+        }
+        Ok(())
     }
 }

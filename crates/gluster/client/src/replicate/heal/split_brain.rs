@@ -207,6 +207,10 @@ impl Replicate {
             for (member, seen) in seen.iter().enumerate() {
                 let by = seen.pending(source)[counter as usize].wrapping_neg();
                 self.add_blame(member, job.gfid, &[counter], by, BrickSet::one(source)).await?;
+                // A sink's unfinished transactions are given up with its copy.
+                if member != source && seen.dirty[counter as usize] != 0 {
+                    self.clear_dirty(job, member, counter, seen.dirty[counter as usize]).await?;
+                }
             }
             let (gfid, source) = (Uuid::from_bytes(job.gfid), &self.self_heal.children[source]);
             tracing::warn!(%gfid, ?counter, %source, "split-brain resolved: the other copies are overwritten");
