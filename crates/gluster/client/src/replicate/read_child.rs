@@ -77,7 +77,10 @@ impl ReadPolicy {
                     let hash = super_fast_hash(&std::array::from_fn(|at| gfid[at] ^ salt[at]));
                     u64::from(hash as usize % self.loads.len() != *replica)
                 }
-                ReadHashMode::FewestReads => reads.load(Relaxed),
+                // Latency breaks ties, or a reader that waits for each reply would always get the first brick.
+                ReadHashMode::FewestReads => {
+                    reads.load(Relaxed) << u32::BITS | latency_ns.load(Relaxed).min(u32::MAX.into())
+                }
                 ReadHashMode::LowestLatency => latency_ns.load(Relaxed),
                 ReadHashMode::LatencyTimesReads => {
                     latency_ns.load(Relaxed).saturating_mul(reads.load(Relaxed) + 1)
@@ -206,6 +209,13 @@ mod tests {
     fn modes_choose_by_load_and_latency() {
         let modes = [ReadHashMode::LowestLatency, ReadHashMode::FewestReads, ReadHashMode::LatencyTimesReads];
         assert_eq!(modes.map(|mode| policy(mode).by_mode(&[0; 16], BrickSet::first(3))), [0, 1, 2].map(Some));
+    }
+
+    #[test]
+    fn the_faster_of_equally_busy_bricks_is_chosen() {
+        let policy = policy(ReadHashMode::FewestReads);
+        policy.loads[1].reads.store(1, Relaxed);
+        assert_eq!(policy.by_mode(&[0; 16], BrickSet::first(3)), Some(2));
     }
 
     #[test]
