@@ -181,7 +181,7 @@ fn clean_size(directory: &Object, version: u32) -> Result<Option<Usage>> {
 }
 
 fn is_dirty(directory: &Object) -> Result<bool> {
-    Ok(directory.xattr(quota::DIRTY)?.is_some_and(|value| !value.starts_with(b"0")))
+    Ok(directory.xattr(quota::DIRTY)?.is_some_and(|value| !matches!(value.first(), Some(0 | b'0'))))
 }
 
 fn mark_dirty(directory: &Directory, is_dirty: bool) -> Result<()> {

@@ -66,6 +66,20 @@ fn merge_all(
     results.into_iter().flatten().reduce(|all, one| all.merged(one, combine)).ok_or(error)
 }
 
+/// Merges the results of one set's bricks. A single object that one brick has not counted yet is left out: that brick
+/// may be asking whether it can create this very object, which would otherwise count against itself.
+fn merge_set(bricks: Vec<Result<DirectoryQuota, Errno>>) -> Result<DirectoryQuota, Errno> {
+    let each: Vec<Usage> = bricks.iter().flatten().filter_map(|brick| brick.usage).collect();
+    let merged: DirectoryQuota = merge_all(bricks, largest)?;
+    let settled = |most: Usage| {
+        let objects = |usage: &Usage| usage.files.saturating_add(usage.directories);
+        let lagging: Option<&Usage> =
+            each.iter().find(|usage| objects(usage).saturating_add(1) == objects(&most));
+        Usage { bytes: most.bytes, ..*lagging.unwrap_or(&most) }
+    };
+    Ok(DirectoryQuota { usage: merged.usage.map(settled), ..merged })
+}
+
 impl Volume {
     /// A directory's limits, and its usage on the subvolumes that reply. Takes no lock and repairs nothing,
     /// because the brick that asks may be holding up a locked operation.
@@ -79,7 +93,7 @@ impl Volume {
     async fn subvolume_quota(&self, at: usize, gfid: Gfid) -> Result<DirectoryQuota, Errno> {
         let bricks = join_all(self.brick_numbers(at).into_iter().map(|brick| self.brick_quota(brick, gfid)));
         if let Some(set) = self.disperse_set(at) {
-            let found: DirectoryQuota = merge_all(bricks.await, largest)?;
+            let found: DirectoryQuota = merge_set(bricks.await)?;
             return Ok(DirectoryQuota { usage: found.usage.map(|usage| set.whole_usage(usage)), ..found });
         }
         let (mut bricks, found) = join(bricks, self.inode_on(at, gfid).lookup()).await;
@@ -88,7 +102,7 @@ impl Volume {
         if current.iter().any(|replica| bricks[replica].is_ok()) {
             bricks = current.iter().map(|replica| bricks[replica].clone()).collect();
         }
-        merge_all(bricks, largest)
+        merge_set(bricks)
     }
 
     pub(super) async fn brick_quota(&self, brick: usize, gfid: Gfid) -> Result<DirectoryQuota, Errno> {
@@ -195,5 +209,16 @@ mod tests {
             Some(Usage { bytes: 1024, files: 3, directories: 4 })
         );
         assert_eq!(merge_all(vec![Err(Errno::STALE), Err(Errno::NOTCONN)], total).unwrap_err(), Errno::STALE);
+    }
+
+    fn files(counts: [i64; 3]) -> i64 {
+        let usage = |files| Some(Usage { bytes: 0, files, directories: 1 });
+        let bricks = counts.map(|files| Ok(DirectoryQuota { usage: usage(files), ..Default::default() }));
+        merge_set(bricks.into()).unwrap().usage.unwrap().files
+    }
+
+    #[test]
+    fn a_file_that_is_being_created_is_not_counted() {
+        assert_eq!([[9, 9, 9], [9, 8, 9], [9, 2, 9], [9, 2, 8]].map(files), [9, 8, 9, 8]);
     }
 }
