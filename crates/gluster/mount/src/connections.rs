@@ -34,6 +34,9 @@ pub use times::TimestampMode;
 /// What a brick says to a client that it does not admit.
 pub const REFUSAL: &str = "Authentication failed";
 
+/// The pid in all calls of a mount with `no-root-squash` (`GF_CLIENT_PID_NO_ROOT_SQUASH`).
+const NO_ROOT_SQUASH_PID: i32 = -4;
+
 /// How long a graph switch waits for newly added bricks, which `glusterd` announces before they listen.
 const BRICK_START_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -62,6 +65,7 @@ pub struct BrickConnections {
     /// Which calls to the bricks carry the client's timestamp (`features.ctime`): a [`TimestampMode`], stored
     /// as a number.
     times: AtomicU8,
+    is_squash_exempt: AtomicBool,
     /// The volume's name, sent as `volfile-key`.
     name: String,
     /// The prefix of the `process-uuid` that identifies this process to all bricks.
@@ -146,6 +150,7 @@ impl BrickConnections {
             volume_id: OnceLock::new(),
             retry: OnceLock::new(),
             times: AtomicU8::new(TimestampMode::OfChanges as u8),
+            is_squash_exempt: AtomicBool::new(false),
             name: name.to_owned(),
             identity: format!("CTX_ID:{context}-GRAPH_ID:0-PID:{process}-HOST:{host}-PC_NAME:"),
             volume: Arc::default(),
@@ -154,6 +159,11 @@ impl BrickConnections {
         });
         liveness::monitor(Arc::downgrade(&links))?;
         Ok(links)
+    }
+
+    /// Makes all later calls ask for exemption from `root-squash` and `all-squash`.
+    pub fn exempt_from_squashing(&self) {
+        self.is_squash_exempt.store(true, Relaxed);
     }
 
     fn link(&self, brick: usize) -> Arc<BrickLink> {
@@ -182,6 +192,9 @@ impl BrickConnections {
     ) -> oneshot::Receiver<RawReply> {
         let stamped: Option<Caller<'_>> = self.restamp(caller, purpose);
         let caller: &Caller<'_> = stamped.as_ref().unwrap_or(caller);
+        let exempt: Option<Caller<'_>> = (self.is_squash_exempt.load(Relaxed) && caller.pid >= 0)
+            .then(|| Caller { pid: NO_ROOT_SQUASH_PID, ..caller.clone() });
+        let caller: &Caller<'_> = exempt.as_ref().unwrap_or(caller);
         self.current(brick).map_or_else(|| oneshot::channel().1, |to| to.call(caller, purpose, payload))
     }
 

@@ -67,6 +67,8 @@ pub struct MountRequest {
     pub log_level: LevelFilter,
     /// `defer-connect`: mount even if the volume's root cannot be reached.
     pub defers_connect: bool,
+    /// `no-root-squash`: send the pid of an internal client.
+    pub is_squash_exempt: bool,
     /// `mount -f`: check the arguments, but do not mount.
     pub is_dry: bool,
     /// The invalid mount options. A new mount refuses them, but a daemon that takes over a mount from an
@@ -114,6 +116,7 @@ impl MountRequest {
             },
             overrides: Overrides::default(),
             defers_connect: false,
+            is_squash_exempt: false,
             is_dry,
             cache_bytes: 128 << 20,
             background_requests: 64,
@@ -174,6 +177,7 @@ impl MountRequest {
             Setting::SecureManagement(is_on) => self.secure_management = Some(is_on),
             Setting::SeLinux(is_on) => self.options.has_labels = is_on,
             Setting::ServerFamily(family) => self.family = Some(family),
+            Setting::SquashExempt(is_on) => self.is_squash_exempt = is_on,
             Setting::Subdirectory(path) => self.subdirectory = path,
             Setting::TopTranslator(name) => self.overrides.top = Some(name),
             Setting::Translator(option) => self.overrides.options.push(option),

@@ -49,6 +49,9 @@ pub fn serve(request: &MountRequest) -> Result<(), DaemonError> {
     let held_text: Option<String> = store.held_volfile().map_err(DaemonError::Supervisor)?;
     let connections = BrickConnections::new(&request.volume).map_err(DaemonError::Threads)?;
     connections.keep_volume();
+    if request.is_squash_exempt {
+        connections.exempt_from_squashing();
+    }
     connections.set_timestamp_mode(volfile.times());
     // A lease covers one brick's copy of a file, and a fragment is not a copy.
     if request.cache_bytes > 0 && !volfile.graph().is_dispersed() {

@@ -51,6 +51,8 @@ pub enum Setting {
     Port(u16),
     /// `use-readdirp=`: whether a listing also gives the kernel the attributes of its entries.
     ReadDirPlus(bool),
+    /// `no-root-squash=`: whether to act as an internal client, which bricks do not squash if they trust it.
+    SquashExempt(bool),
     /// `secure-mgmt`: whether connections to glusterd use TLS.
     SecureManagement(bool),
     /// `selinux`: whether SELinux labels and file capabilities are enabled.

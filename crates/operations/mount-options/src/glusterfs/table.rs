@@ -147,11 +147,13 @@ pub static TABLE: Table<Setting> = Table::new(&[
         own(Setting::Ino32)
     }),
     Row::implemented(
-        "no-root-squash=no",
-        "server.root-squash applies (the default); yes is unsupported",
-        |value| root_squash(!switch(value)?),
+        "no-root-squash=yes|no",
+        "On a server of the pool, be exempt from squashing, and also from features.read-only, WORM and quota",
+        |value| own(Setting::SquashExempt(switch(value)?)),
     ),
-    Row::implemented("root-squash=yes", "Same as no-root-squash=no", |value| root_squash(switch(value)?)),
+    Row::implemented("root-squash=yes|no", "The opposite of no-root-squash", |value| {
+        own(Setting::SquashExempt(!switch(value)?))
+    }),
     Row::implemented("fuse-mountopts=OPTION", "A generic option of mount(8)", |value| match value {
         "allow_other" | "default_permissions" => Ok(None),
         _ => generic::read(value).unwrap_or_else(|| {
@@ -210,13 +212,6 @@ fn seconds(value: &str) -> Result<Duration, Fault> {
 fn requests(value: &str) -> Result<u16, Fault> {
     let count: u32 = value.parse().ok().filter(|count| *count > 0).ok_or("a number of requests")?;
     Ok(u16::try_from(count).unwrap_or(u16::MAX))
-}
-
-/// Refuses an exemption from root squashing. Bricks would take an exempt mount for a self-heal daemon, and
-/// also exempt it from `features.read-only` and `features.worm`.
-fn root_squash(applies: bool) -> Reading<Setting> {
-    let reason: &str = "a mount cannot be exempt from server.root-squash";
-    if applies { Ok(None) } else { Err(Fault::Unsupported(Degraded, reason.to_owned())) }
 }
 
 fn backup_servers(value: &str) -> Reading<Setting> {
