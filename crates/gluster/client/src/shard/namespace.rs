@@ -74,6 +74,7 @@ impl Sharding {
             Ok((handle, Iatt { blocks: 0, ..attributes }))
         };
         let open = || async move {
+            let name: &[u8] = self.volume.explicit_placement(name).map_or(name, |(name, _)| name);
             let (inode, mut attributes): (Arc<Inode>, Iatt) = self.lookup(caller, parent, name).await?;
             if flags & O_TRUNC != 0 {
                 attributes = match self.file((&inode, None)).await? {

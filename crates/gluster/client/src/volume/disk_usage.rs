@@ -87,6 +87,14 @@ impl Volume {
         bricks.min_by_key(|usage| usage.free_bytes)
     }
 
+    /// Splits `NAME@VOLUME-dht:SUBVOLUME`, with which an application creates `NAME` on that subvolume.
+    pub(crate) fn explicit_placement<'n>(&self, name: &'n [u8]) -> Option<(&'n [u8], usize)> {
+        let (file, suffix) = name.split_at(name.iter().rposition(|byte| *byte == b'@').filter(|at| *at > 0)?);
+        let subvolume: &str =
+            str::from_utf8(&suffix[1..]).ok()?.strip_prefix(&self.options.name)?.strip_prefix(':')?;
+        Some((file, self.subvolume_named(subvolume)?))
+    }
+
     /// Chooses the subvolume for a new file: the one that NUFA prefers if that is usable, and otherwise as
     /// [`Self::placement`].
     pub(super) async fn placement_of_new(&self, layout: &Layout, hashed: usize) -> usize {

@@ -89,6 +89,7 @@ impl Volume {
         name: &[u8],
         flags: u32,
     ) -> Result<(Arc<Handle>, Iatt), Errno> {
+        let name: &[u8] = self.explicit_placement(name).map_or(name, |(name, _)| name);
         let (inode, mut attributes) = self.lookup(caller, parent, name).await?;
         if flags & O_TRUNC != 0 {
             attributes = self.truncate(caller, &inode, 0).await?;
@@ -110,7 +111,7 @@ impl Volume {
     ) -> Result<(Arc<Handle>, Iatt), Errno> {
         let caller = &self.with_timestamp(caller, CTIME | MTIME | ATIME | PARENT_TIMES);
         let (at, replies) = self
-            .create_entry(caller, parent, (name, FILE), true, extra, |xdata| {
+            .create_entry(caller, parent, (name, FILE), true, extra, |name, xdata| {
                 let (parent, name) = (parent.gfid, name.into());
                 Request::Create(Create {
                     parent,
@@ -149,17 +150,17 @@ impl Volume {
     }
 
     /// Like [`Self::mknod`]. Bricks store the xattrs in `extra` on the new inode.
-    pub(crate) async fn mknod_with(
+    pub(crate) async fn mknod_with<'n>(
         &self,
         caller: &Caller<'_>,
         parent: &Inode,
-        name: &[u8],
+        name: &'n [u8],
         dev: u64,
         (mode, umask): (u32, u32),
         extra: &Dict<'static>,
     ) -> Result<(Arc<Inode>, Iatt), Errno> {
         let caller = &self.with_timestamp(caller, CTIME | MTIME | ATIME | PARENT_TIMES);
-        let request = |xdata: &Dict<'static>| {
+        let request = |name: &'n [u8], xdata: &Dict<'static>| {
             let (parent, name) = (parent.gfid, name.into());
             Request::MkNod(MkNod { parent, dev, mode, umask, name, xdata: xdata.clone() })
         };
@@ -171,16 +172,16 @@ impl Volume {
     ///
     /// # Errors
     /// EEXIST if the name exists, or the bricks' error.
-    pub async fn symlink(
+    pub async fn symlink<'n>(
         &self,
         caller: &Caller<'_>,
         parent: &Inode,
-        name: &[u8],
-        target: &[u8],
+        name: &'n [u8],
+        target: &'n [u8],
         umask: u32,
     ) -> Result<(Arc<Inode>, Iatt), Errno> {
         let caller = &self.with_timestamp(caller, CTIME | MTIME | ATIME | PARENT_TIMES);
-        let request = |xdata: &Dict<'static>| {
+        let request = |name: &'n [u8], xdata: &Dict<'static>| {
             let (parent, name, target) = (parent.gfid, name.into(), target.into());
             Request::SymLink(SymLink { parent, name, umask, target, xdata: xdata.clone() })
         };
@@ -204,21 +205,27 @@ impl Volume {
         &self,
         caller: &Caller<'_>,
         parent: &Inode,
-        (name, kind): (&[u8], u32),
+        (name, kind): (&'r [u8], u32),
         is_checked: bool,
         extra: &Dict<'static>,
-        request: impl Fn(&Dict<'static>) -> Request<'r>,
+        request: impl Fn(&'r [u8], &Dict<'static>) -> Request<'r>,
     ) -> Result<(usize, Replies), Errno> {
+        let placed: Option<(&[u8], usize)> = self.explicit_placement(name).filter(|_| is_checked);
+        let name: &[u8] = placed.map_or(name, |(name, _)| name);
         let mut layout = self.layout(caller, parent).await?;
         loop {
             let hashed = layout.hashed_subvolume(name).ok_or(Errno::IO)?;
-            let at = if kind == FILE { self.placement_of_new(&layout, hashed).await } else { hashed };
+            let at: usize = match placed {
+                Some((_, at)) if !self.options.is_decommissioned[at] => at,
+                _ if kind == FILE => self.placement_of_new(&layout, hashed).await,
+                _ => hashed,
+            };
             let gfid = self.transport.new_gfid();
             let mut xdata = if is_checked { Self::create_xdata(&layout, at, gfid) } else { gfid_xdata(gfid) };
             xdata.pairs.extend_from_slice(&extra.pairs);
             let change =
                 Transaction { creates: Some((gfid, kind)), ..self.entry_transaction(at, parent.gfid, name) };
-            let create = self.subvolumes[at].transact(caller, change, |_| request(&xdata));
+            let create = self.subvolumes[at].transact(caller, change, |_| request(name, &xdata));
             match self.create_at((parent.gfid, name), &layout, gfid, (hashed, at), is_checked, create).await {
                 Ok(replies) => return Ok((at, replies)),
                 Err(Errno::IO | Errno::AGAIN) => layout = self.newer_layout(caller, parent, &layout).await?,

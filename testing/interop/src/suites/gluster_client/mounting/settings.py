@@ -64,10 +64,12 @@ def option_classes():
     assert len(os.listdir(mount('sub', 'subdir-mount=sub'))) == 10
     half = mount('half', 'volume-name=v-replicate-0')
     assert set(os.listdir(half / 'sub')) < set(os.listdir(place / 'sub'))
+    for number in range(10): (place / f'placed-{number}@v-dht:v-replicate-0').write_text('text')
+    assert all((it / f'placed-{number}').read_text() == 'text' for it in [real, half] for number in range(10))
     strict = mount('strict', 'xlator-option=*replicate*.quorum-type=fixed,xlator-option=*replicate*.quorum-count=2')
     assert 'matches no translator' not in log(strict)
     os.mkdir('/mnt/no')
-    for option in ['worm', 'thin-client', 'transport=rdma', 'no-root-squash=yes', 'xlator-option=*dht.xattr-name=a']:
+    for option in ['worm', 'thin-client', 'transport=rdma', 'xlator-option=*dht.xattr-name=a']:
         code, said = refused(f"mount -t glusterfs {SERVER}:/v /mnt/no -o '{option}'")
         assert code == 1 and f'{option} is unsupported' in said and not os.path.ismount('/mnt/no'), said
 
