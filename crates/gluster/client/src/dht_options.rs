@@ -94,6 +94,8 @@ pub(crate) struct DhtOptions {
     pub spread: usize,
     /// `ensure-durability`: a rebalance flushes a copy before it removes the source.
     pub flushes_copies: bool,
+    /// `performance.open-behind`: a read-only open need not reach the bricks.
+    pub opens_behind: bool,
     pub preference: Preference,
     pub min_free_disk: Reserve,
     pub min_free_inodes: Reserve,
@@ -120,6 +122,7 @@ impl DhtOptions {
             optimizes_lookups: is_on("lookup-optimize", true),
             spread: spread.filter(|count| *count > 0).unwrap_or(usize::MAX),
             flushes_copies: is_on("ensure-durability", true),
+            opens_behind: graph.opens_behind,
             preference: Preference::of(graph),
             min_free_disk: reserve("min-free-disk", 10.0),
             min_free_inodes: reserve("min-free-inodes", 5.0),

@@ -10,8 +10,15 @@ use crate::shard::{self, ShardOptions};
 
 /// Type prefixes of translators that do not affect data placement, and are skipped wherever they appear.
 /// `snapview-client` only adds a snapshot directory from its second subvolume.
-const PASS_THROUGH: [&str; 6] =
-    ["performance/", "debug/", "features/utime", "meta", "features/read-only", "features/snapview-client"];
+const PASS_THROUGH: [&str; 7] = [
+    "performance/",
+    "playground/template",
+    "debug/",
+    "features/utime",
+    "meta",
+    "features/read-only",
+    "features/snapview-client",
+];
 
 /// Translator types that are treated as DHT. `nufa` and `switch` only place new files differently, and leave
 /// a link file on the hashed subvolume. The patterns of `switch` are not applied.
@@ -38,6 +45,8 @@ pub struct Graph {
     pub(crate) hash: Arc<NameHash>,
     /// The options of `features/shard`, if the volume is sharded.
     pub(crate) shard: Option<ShardOptions>,
+    /// The volfile has `performance/open-behind`.
+    pub(crate) opens_behind: bool,
 }
 
 /// A child of DHT: a replica set, a disperse set or a single brick.
@@ -153,7 +162,8 @@ impl Graph {
     pub fn of(translators: &[Volume]) -> Result<Self, Unsupported> {
         let mut top =
             Node::last(translators).ok_or_else(|| Unsupported::Below("volume".to_owned()))?.effective()?;
-        let mut graph = Self::default();
+        let opens_behind: bool = translators.iter().any(|it| it.kind == "performance/open-behind");
+        let mut graph = Self { opens_behind, ..Self::default() };
         if top.volume.kind == "features/shard" && top.volume.subvolumes.len() == 1 {
             graph.shard = Some(ShardOptions::new(top.volume).map_err(Unsupported::Option)?);
             top = top.children()?[0].effective()?;

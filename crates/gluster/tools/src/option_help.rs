@@ -117,6 +117,7 @@ const HELP: &[(&str, &str)] = &[
         "Let all locks (`forced`) or marked locks (`optimal`) govern reads and writes",
     ),
     ("network.ping-timeout", "How long a brick may be silent before a client disconnects"),
+    ("performance.open-behind", "Open files for reading without a call to the bricks"),
     ("rebalance.ensure-durability", "Flush a copy before a rebalance removes its source"),
     ("server.all-squash", "Map all users to the anonymous user"),
     ("server.allow-insecure", "With `off`, bricks admit addresses only from a port below 1024"),

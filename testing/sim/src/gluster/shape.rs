@@ -252,13 +252,17 @@ impl Shape {
             text += &format!(" option decommissioned-bricks {}\n", subvolumes[self.subvolumes - 1]);
         }
         text += &format!(" subvolumes {}\nend-volume\n", subvolumes.join(" "));
+        let mut top: &str = "v-dht";
         if let Some(bytes) = self.shard_bytes.filter(|_| !self.shards_late || phase != Phase::Before) {
             text += &format!(
                 "volume v-shard\n type features/shard\n option shard-block-size {bytes}\n \
                  option shard-lru-limit 3\n subvolumes v-dht\nend-volume\n"
             );
+            top = "v-shard";
         }
-        text
+        text + &format!(
+            "volume v-open-behind\n type performance/open-behind\n subvolumes {top}\nend-volume\n"
+        )
     }
 }
 

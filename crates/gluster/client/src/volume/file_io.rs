@@ -108,8 +108,8 @@ impl Volume {
         self.on_cached_subvolume(inode, read).await
     }
 
-    /// Opens a file. A read-only open calls no brick: it uses anonymous descriptors, or a deferred OPEN if
-    /// there are leases.
+    /// Opens a file. With `performance.open-behind`, a read-only open calls no brick: it uses anonymous
+    /// descriptors, or a deferred OPEN if there are leases.
     ///
     /// # Errors
     /// EIO in split-brain, or the bricks' error.
@@ -126,8 +126,8 @@ impl Volume {
             let connected = self.subvolumes[at].snapshot_connections();
             let fds = if flags & (O_ACCMODE | O_TRUNC) != 0 {
                 self.open_on_all(caller, at, &inode, flags).await?
-            } else if self.subvolumes[at].has_leases() {
-                // A deferred OPEN costs no call, and keeps the file readable if another client unlinks it.
+            } else if self.subvolumes[at].has_leases() || !self.options.opens_behind {
+                // An OPEN keeps the file readable if another client unlinks it.
                 // Open as root, like an anonymous descriptor, because the caller may have only execute
                 // permission.
                 self.open_on_all(&Caller::default(), at, &inode, flags).await?

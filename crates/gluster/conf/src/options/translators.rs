@@ -61,6 +61,7 @@ const TRANSLATORS: &[(&str, Support)] = &[
     ("performance/readdir-ahead", class::CACHES),
     ("performance/stat-prefetch", class::CACHES),
     ("performance/write-behind", class::CACHES),
+    ("playground/template", NoEffect("it passes all calls on unchanged")),
     ("protocol/client", Implemented),
     ("protocol/server", Implemented),
     ("storage/posix", Implemented),
