@@ -30,6 +30,17 @@ impl Volume {
     ) -> Result<(Arc<Inode>, Iatt), Errno> {
         let read_s = self.transport.now().0;
         let found = self.lookup_after_renames(caller, place).await?;
+        self.complete_directory(caller, place, gfid, (found, read_s)).await
+    }
+
+    /// Continues [`Self::lookup_directory`] with the results of all subvolumes, which were requested at `read_s`.
+    pub(super) async fn complete_directory(
+        &self,
+        caller: &Caller<'_>,
+        place: Loc<'_>,
+        gfid: Gfid,
+        (found, read_s): (Vec<Result<LookupResult, Errno>>, u64),
+    ) -> Result<(Arc<Inode>, Iatt), Errno> {
         if gfid == gluster_format::ROOT {
             self.commit_hash.update_from_root(&found);
         }

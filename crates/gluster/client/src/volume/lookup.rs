@@ -81,7 +81,7 @@ impl Volume {
         let Some(mut at) = layout.hashed_subvolume(name) else {
             return Box::pin(self.search(caller, place)).await;
         };
-        let hashed = at;
+        let (hashed, read_s): (usize, u64) = (at, self.transport.now().0);
         let elsewhere =
             |has_link| Box::pin(self.lookup_everywhere(caller, (parent.gfid, name), hashed, has_link));
         let mut found = match self.subvolumes[at].lookup(caller, place).await {
@@ -90,6 +90,10 @@ impl Volume {
         };
         let gfid = found.attributes.gfid;
         if is_directory(&found.attributes) {
+            if !self.is_distributed() && found.rename.is_none() {
+                return Box::pin(self.complete_directory(caller, place, gfid, (vec![Ok(found)], read_s)))
+                    .await;
+            }
             return self.lookup_directory(caller, place, gfid).await;
         }
         if found.is_link_file() {
