@@ -88,6 +88,12 @@ pub(super) async fn create_destination<'a>(
         }
         destination.create_link_file(*parent, name, source.at).await?;
     }
+    // An interrupted unlink can leave a reused inode with a name that no `gfid2path` xattr records. The commit
+    // could not remove that name, and would turn it into a name of the file.
+    let known: usize = destination.names(names).await?.len();
+    if destination.inspect().await?.iter().any(|replica| replica.attributes.nlink as usize > known) {
+        return Err(Errno::BUSY);
+    }
     Ok(destination)
 }
 
