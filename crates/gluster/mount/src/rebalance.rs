@@ -82,14 +82,12 @@ pub fn rebalance(args: Vec<OsString>) -> ExitCode {
     });
     state.time_left_s = None;
     save(&arguments.state_file, &state);
+    // Scripts search the log for this line of upstream's.
+    let NodeState { files, bytes, scanned, failures, skipped, .. } = state;
     tracing::info!(
-        state.files,
-        state.bytes,
-        state.failures,
-        state.skipped,
-        "rebalance process exiting: {}",
-        state.describe().1
+        "Files migrated: {files}, size: {bytes}, lookups: {scanned}, failures: {failures}, skipped: {skipped}"
     );
+    tracing::info!("rebalance process exiting: {}", state.describe().1);
     if state.status == TaskStatus::Failed { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }
 

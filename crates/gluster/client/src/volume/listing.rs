@@ -24,10 +24,10 @@ use crate::replicate::{ANONYMOUS_INODE_DIR_PREFIX, Loc, RequestedXattrs, Transac
 use crate::{CachedDirEntry, Errno};
 
 /// The size of one READDIRP request.
-const READDIR_BYTES: u32 = 128 << 10;
+pub(super) const READDIR_BYTES: u32 = 128 << 10;
 
 /// The `d_type` of a directory (`DT_DIR`).
-const DT_DIR: u32 = 4;
+pub(super) const DT_DIR: u32 = 4;
 
 /// One entry of a directory listing.
 #[derive(Clone, Debug, PartialEq)]

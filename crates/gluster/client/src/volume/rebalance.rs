@@ -16,6 +16,7 @@ mod record;
 mod recover;
 mod single;
 mod special;
+mod subdirectories;
 mod switch;
 
 use std::sync::atomic::{AtomicBool, AtomicU64};

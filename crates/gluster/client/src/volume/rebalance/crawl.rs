@@ -167,6 +167,11 @@ impl Crawl<'_> {
             if self.pass != Pass::Layouts && !is_own {
                 continue;
             }
+            if !plan.moves_data && volume.disperse_sets().is_empty() {
+                volume.add_subdirectories(directory, at, &mut children).await?;
+                self.check()?;
+                continue;
+            }
             let is_committed = layout.ranges[at].is_some_and(|part| part.commit == plan.commit_hash);
             let has_work = is_own && (!is_committed || volume.options.is_decommissioned[at]);
             let failures = self.tally.failures;
