@@ -8,6 +8,7 @@ mod tests;
 
 use std::sync::Arc;
 
+use gluster_format::brick::INTERNAL_TRASH_GFID;
 use gluster_format::fop::{ANONYMOUS_FD, Request};
 use gluster_format::{Gfid, ROOT, brick};
 use jiff::Timestamp;
@@ -21,6 +22,7 @@ use crate::credentials::CredentialsGuard;
 use crate::disk::{EMPTY_PATH, Fd};
 use crate::entry_ops::LINKS_OF_ONE_NAME;
 use crate::handle::{Directory, is_valid_name};
+use crate::migration::is_link_file;
 use crate::object::{Object, Pinned};
 use crate::{Brick, Call, Policy};
 
@@ -28,7 +30,6 @@ const TRASH_GFID: Gfid = 5_u128.to_be_bytes();
 
 /// The subdirectory for what self-heal and rebalance remove.
 const INTERNAL_NAME: &[u8] = b"internal_op";
-const INTERNAL_GFID: Gfid = 6_u128.to_be_bytes();
 
 const ACCESS_ACL: &str = "system.posix_acl_access";
 
@@ -116,10 +117,10 @@ impl Brick {
             }
             Err(_) => self.make_fixed_directory(root, name, &TRASH_GFID)?,
         }
-        if policy.keeps_internal && self.tree.directory(&INTERNAL_GFID).is_err() {
+        if policy.keeps_internal && self.tree.directory(&INTERNAL_TRASH_GFID).is_err() {
             // The name may belong to a directory that a user made earlier, with a gfid of its own.
             let gfid: Gfid = self.resolve(&ROOT, name)?.ok_or(Errno::NOENT)?;
-            self.make_fixed_directory(&*self.directory(&gfid)?, INTERNAL_NAME, &INTERNAL_GFID)?;
+            self.make_fixed_directory(&*self.directory(&gfid)?, INTERNAL_NAME, &INTERNAL_TRASH_GFID)?;
         }
         Ok(())
     }
@@ -138,7 +139,7 @@ impl Brick {
     /// Whether a request would remove, rename or replace one of the trash's own directories.
     pub(crate) fn displaces_trash(&self, policy: &TrashPolicy, request: &Request<'_>) -> bool {
         let is_fixed = |(parent, name): (Gfid, &[u8])| match self.resolve(&parent, name) {
-            Ok(Some(gfid)) => gfid == TRASH_GFID || gfid == INTERNAL_GFID && policy.keeps_internal,
+            Ok(Some(gfid)) => gfid == TRASH_GFID || gfid == INTERNAL_TRASH_GFID && policy.keeps_internal,
             _ => false,
         };
         matches!(request, Request::RmDir(_) | Request::Rename(_))
@@ -159,22 +160,33 @@ impl Brick {
             let _credentials = CredentialsGuard::assume(call.caller);
             parent.fd.access(Access::WRITE_OK | Access::EXEC_OK).ok()?;
         }
+        let (file, gfid): (Object, Option<Gfid>) = self.tree.entry(parent, name).ok()?;
+        // The gfid of a link file lives on in another subvolume. One that has data is the source of a migration.
+        if is_link_file(&file).ok()? {
+            self.keep_copy(trash, call, (gfid.filter(|_| stat.st_size > 0)?, &file, stat));
+            return None;
+        }
         let link = |directory: &Fd, kept: &[u8]| parent.fd.link(name, &**directory, kept);
         self.keep(trash, call, (&parent.gfid, name), link)
     }
 
     /// Copies a file into the trash if the request is going to cut it.
     pub(crate) fn copy_into_trash(&self, trash: &TrashPolicy, call: &Call<'_>, request: &Request<'_>) {
-        let Some((gfid, file, stat)) = self.file_to_cut(call, request) else { return };
+        if let Some((gfid, file, stat)) = self.file_to_cut(call, request) {
+            self.keep_copy(trash, call, (gfid, &file, &stat));
+        }
+    }
+
+    fn keep_copy(&self, trash: &TrashPolicy, call: &Call<'_>, (gfid, file, stat): (Gfid, &Object, &Stat)) {
         if PARTIAL_FILE_MARKS.iter().any(|mark| matches!(file.xattr(mark), Ok(Some(_)))) {
             return;
         }
-        let names = self.names(&file, &stat).ok().filter(|_| trash.applies_to(call, &stat));
+        let names = self.names(file, stat).ok().filter(|_| trash.applies_to(call, stat));
         let Some((parent, name)) = names.and_then(|mut names| names.pop()) else { return };
         let copy = |directory: &Fd, kept: &[u8]| {
             let copy: Fd = directory.open(b".", OFlags::TMPFILE | OFlags::WRONLY, Mode::RUSR)?;
             copy_data(&file.pin()?.open(OFlags::RDONLY)?, &copy, stat.st_size as u64)?;
-            copy_permissions(&file, &copy, 0o777)?;
+            copy_permissions(file, &copy, 0o777)?;
             // GlusterFS's client hangs on a file without a gfid that is not on the brick to which its name hashes.
             let digest = Sha256::new().chain_update(gfid).chain_update(kept).finalize();
             let gfid: Gfid =

@@ -77,3 +77,27 @@ fn an_excluded_path_matches_whole_names() {
         ["/", "/a/", "/a/bb/", "/a/b/", "/c/d/", "/.trashcan/x/"].map(|path| policy.covers(path.as_bytes()));
     assert_eq!(covered, [true, true, true, false, false, false]);
 }
+
+#[test]
+fn a_link_file_is_kept_only_as_a_copy_of_its_data() {
+    if !is_root("a_link_file_is_kept_only_as_a_copy_of_its_data") {
+        return;
+    }
+    let directory = tempfile::tempdir().unwrap();
+    let (brick, path) = (open(&directory), directory.path().join("d/f"));
+    fs::create_dir(directory.path().join("d")).unwrap();
+    for content in ["", "moved"] {
+        let file = fs::File::create(&path).unwrap();
+        file.set_permissions(fs::Permissions::from_mode(0o1000)).unwrap();
+        rustix::fs::fsetxattr(
+            &file,
+            gluster_format::brick::LINK_TO,
+            b"other",
+            rustix::fs::XattrFlags::empty(),
+        )
+        .unwrap();
+        create_and_remove(&brick, content, 0).unwrap();
+        file.set_len(0).unwrap();
+    }
+    assert_eq!(contents(&directory.path().join(".trashcan/d")), ["moved"]);
+}

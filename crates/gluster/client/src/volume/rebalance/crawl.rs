@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use gluster_format::brick::INTERNAL_TRASH_GFID;
 use gluster_format::iatt::Iatt;
 use gluster_format::{Gfid, ROOT};
 
@@ -51,6 +52,8 @@ struct Crawl<'a> {
     progress: &'a RebalanceProgress,
     pass: Pass,
     tally: PassStats,
+    /// The current directory holds the old copies of migrated files. Moving those would double the work.
+    is_in_internal_trash: bool,
 }
 
 impl Volume {
@@ -60,8 +63,14 @@ impl Volume {
     /// # Errors
     /// ENOTCONN if a brick is offline; call it again later to resume. EINTR if it was stopped.
     pub async fn rebalance(&self, plan: &RebalancePlan, progress: &RebalanceProgress) -> Result<(), Errno> {
-        let mut crawl =
-            Crawl { volume: self, plan, progress, pass: Pass::Layouts, tally: PassStats::default() };
+        let mut crawl = Crawl {
+            volume: self,
+            plan,
+            progress,
+            pass: Pass::Layouts,
+            tally: PassStats::default(),
+            is_in_internal_trash: false,
+        };
         crawl.check()?;
         self.subvolumes.iter().for_each(|subvolume| subvolume.lock_as_internal_client(dht_caller().pid));
         // `remove-brick` leaves layouts uncommitted. It renumbers subvolumes, so upstream's client then
@@ -121,7 +130,7 @@ impl Crawl<'_> {
     /// Walks the volume's directory tree once, to fix layouts or to migrate files. The walk is depth first,
     /// so memory grows with the subdirectories along one path, not with the number of files.
     async fn run(&mut self, pass: Pass) -> Result<PassStats, Errno> {
-        self.pass = pass;
+        (self.pass, self.is_in_internal_trash) = (pass, false);
         let (root, _) = self.volume.root(&dht_caller()).await?;
         let mut stack = vec![(self.visit(&root).await?, root)];
         while let Some((children, parent)) = stack.last_mut() {
@@ -130,6 +139,8 @@ impl Crawl<'_> {
                 continue;
             };
             let (above, parent) = (Arc::clone(parent), parent.gfid);
+            self.is_in_internal_trash =
+                gfid == INTERNAL_TRASH_GFID || stack.iter().any(|(_, it)| it.gfid == INTERNAL_TRASH_GFID);
             let visit = async {
                 let (directory, _) =
                     match self.volume.lookup_directory(&dht_caller(), Loc::Name(parent, &name), gfid).await {
@@ -223,7 +234,9 @@ impl Crawl<'_> {
     ) -> Result<(), Errno> {
         let (volume, plan, progress) = (self.volume, self.plan, self.progress);
         let is_leaving = volume.options.is_decommissioned[at];
-        let moves = |file: &DirEntry| !file.is_link && layout.hashed_subvolume(&file.name) != Some(at);
+        let may_move: bool = is_leaving || !self.is_in_internal_trash;
+        let moves =
+            |file: &DirEntry| may_move && !file.is_link && layout.hashed_subvolume(&file.name) != Some(at);
         let Pass::Files { is_first } = self.pass else {
             self.tally.work +=
                 files.iter().filter(|file| moves(file)).map(|file| work(&file.attributes)).sum::<u64>();
