@@ -17,6 +17,7 @@ mod consensus;
 mod daemon;
 mod detached;
 mod disks;
+mod generated_files;
 mod healing;
 mod history;
 mod holding;

@@ -12,6 +12,7 @@ use uuid::Uuid;
 use super::address_book::AddressBook;
 use super::configuration::Configuration;
 use super::consensus::{Committed, Consensus, RaftHost, raft_id};
+use super::generated_files::GeneratedFiles;
 use super::peer_monitor::PeerMonitor;
 use super::peers::{
     self, PeerConnection, PeerConnector, PeerReply, PeerRequest, RaftTransport, Route, Secret,
@@ -36,6 +37,7 @@ pub struct Glusterd {
     pub processes: Processes,
     /// The rebalance processes that glusterd has started on this server.
     pub rebalance: RebalanceProcesses,
+    pub volfiles: GeneratedFiles,
     pub quota_lock: QuotaLock,
     pub self_heal_lock: SelfHealLock,
     /// `system:: uuid reset` has been accepted, and takes effect when the daemon has stopped.
@@ -74,6 +76,7 @@ impl Glusterd {
             settings,
             id,
             processes,
+            volfiles: GeneratedFiles::default(),
             quota_lock: QuotaLock::default(),
             self_heal_lock: SelfHealLock::default(),
             wants_new_identity: AtomicBool::new(false),

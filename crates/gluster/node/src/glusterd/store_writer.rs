@@ -14,7 +14,6 @@ use gluster_format::store::StoreFile;
 
 use super::processes::Processes;
 use super::server::Glusterd;
-use super::store_files::write_if_changed;
 use super::{disks, store_files};
 
 impl Glusterd {
@@ -40,6 +39,7 @@ impl Glusterd {
             )?;
         }
         store_files::replace(&self.settings.directory.join("options"), &store::options(pool))?;
+        self.volfiles.forget_removed();
         pool.volumes.iter().try_for_each(|volume| self.write_volume(volume, pool.release()))
     }
 
@@ -66,19 +66,21 @@ impl Glusterd {
         write_limits(&directory, volume)?;
         let name = &volume.name;
         let client = |trust| volgen::client(volume, trust, release);
-        write_if_changed(&directory.join(format!("{name}.tcp-fuse.vol")), &client(Trust::Untrusted))?;
-        write_if_changed(&directory.join(format!("trusted-{name}.tcp-fuse.vol")), &client(Trust::Trusted))?;
+        self.volfiles.write(&directory.join(format!("{name}.tcp-fuse.vol")), client(Trust::Untrusted))?;
+        self.volfiles
+            .write(&directory.join(format!("trusted-{name}.tcp-fuse.vol")), client(Trust::Trusted))?;
         if volume.subvolume_count() > 1 {
-            write_if_changed(&directory.join(format!("{name}-rebalance.vol")), &volgen::rebalance(volume))?;
+            self.volfiles
+                .write(&directory.join(format!("{name}-rebalance.vol")), volgen::rebalance(volume))?;
         }
         if volume.is_redundant() {
-            write_if_changed(&directory.join(format!("{name}-shd.vol")), &volgen::self_heal(volume))?;
+            self.volfiles.write(&directory.join(format!("{name}-shd.vol")), volgen::self_heal(volume))?;
         }
         for brick in &volume.bricks {
             let running = self.processes.brick(name, brick);
             self.write_brick(volume, brick, running.map_or(0, |running| running.port))?;
             let path = self.settings.brick_volfile(name, brick);
-            let has_changed = write_if_changed(&path, &self.brick_volfile(volume, brick, release))?;
+            let has_changed = self.volfiles.write(&path, self.brick_volfile(volume, brick, release))?;
             if let Some(running) = running.filter(|_| has_changed) {
                 Processes::reload(running);
             }
