@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use crate::TranslatorState;
 use crate::graph::{Graph, Subvolume};
 use crate::hash::NameHash;
 
@@ -96,6 +97,8 @@ pub(crate) struct DhtOptions {
     pub flushes_copies: bool,
     /// `performance.open-behind`: a read-only open need not reach the bricks.
     pub opens_behind: bool,
+    /// `use-readdirp`: listings fetch attributes even if the application needs none, to hide stale link files.
+    pub forces_readdirp: bool,
     pub preference: Preference,
     pub min_free_disk: Reserve,
     pub min_free_inodes: Reserve,
@@ -123,10 +126,18 @@ impl DhtOptions {
             spread: spread.filter(|count| *count > 0).unwrap_or(usize::MAX),
             flushes_copies: is_on("ensure-durability", true),
             opens_behind: graph.opens_behind,
+            forces_readdirp: is_on("use-readdirp", true),
             preference: Preference::of(graph),
             min_free_disk: reserve("min-free-disk", 10.0),
             min_free_inodes: reserve("min-free-inodes", 5.0),
         }
+    }
+
+    pub fn state(&self) -> TranslatorState {
+        let mut state: TranslatorState = TranslatorState::new("cluster/dht", &self.name);
+        state.add("subvol_cnt", self.is_decommissioned.len());
+        state.add("use-readdirp", u8::from(self.forces_readdirp));
+        state
     }
 }
 

@@ -359,10 +359,7 @@ impl Handler {
                 Ok(Answer::Opened(self.open_file(volume, request.unique, request.node, handle)))
             }
             Operation::Opendir(args) => {
-                let opened = Open {
-                    volume: Arc::clone(volume),
-                    handle: volume.open_dir(inode).map_err(to_fuse_errno)?,
-                };
+                let opened = Open { volume: Arc::clone(volume), handle: self.open_directory(volume, inode)? };
                 let fh = self.directories.add(request.unique, request.node, args.flags, opened);
                 Ok(Answer::Opened(OpenOut { fh, ..OpenOut::default() }))
             }

@@ -20,7 +20,7 @@ pub fn states(
     volume: &Volume,
     connections: &BrickConnections,
 ) -> Vec<TranslatorState> {
-    let mut sets: Vec<TranslatorState> = volume.subvolume_states();
+    let mut sets: Vec<TranslatorState> = volume.translator_states();
     let state_of = |translator: &Translator| -> Option<TranslatorState> {
         let name: String = translator.name.clone();
         if translator.kind == "protocol/client" {

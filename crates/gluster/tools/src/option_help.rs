@@ -62,6 +62,7 @@ const HELP: &[(&str, &str)] = &[
     ("delay-gen.delay-duration", "The delay in microseconds"),
     ("delay-gen.delay-percentage", "The share of the calls that are delayed"),
     ("delay-gen.enable", "The operations that can be delayed, separated by commas; all if unset"),
+    ("dht.force-readdirp", "Fetch attributes with a listing even on a mount with `use-readdirp=no`"),
     ("diagnostics.count-fop-hits", "Set by `volume profile start`"),
     ("diagnostics.latency-measurement", "Set by `volume profile start`"),
     (

@@ -48,9 +48,12 @@ impl Volume {
         bricks.collect()
     }
 
-    /// The state of each subvolume, for a statedump.
-    pub fn subvolume_states(&self) -> Vec<TranslatorState> {
-        (0..self.subvolumes.len()).map(|at| with_set!(self, at, |set| set.state())).collect()
+    /// The state of DHT and of each subvolume, for a statedump.
+    pub fn translator_states(&self) -> Vec<TranslatorState> {
+        (0..self.subvolumes.len())
+            .map(|at| with_set!(self, at, |set| set.state()))
+            .chain([self.options.state()])
+            .collect()
     }
 
     /// Runs an index crawl of a brick, or a full crawl if `is_full`. Only one crawl may run per subvolume.

@@ -7,7 +7,7 @@ use futures_util::lock::Mutex;
 use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{
-    EntryPlus, Listing as Entries, OpenDir, OpenedFd, ReadDir, Release, Reply, Request,
+    Entry, EntryPlus, Listing as Entries, OpenDir, OpenedFd, ReadDir, Release, Reply, Request,
 };
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
@@ -35,6 +35,8 @@ pub struct DirEntry {
     pub name: Vec<u8>,
     /// The file type, as `d_type` of readdir(3).
     pub kind: u32,
+    /// The entry came from READDIR, and has no attributes.
+    is_bare: bool,
     /// The entry's attributes as reported by the one DHT subvolume that listed it. For a directory they are
     /// incomplete, and need a lookup on all subvolumes.
     pub attributes: Iatt,
@@ -64,6 +66,13 @@ impl DirStream {
     pub(crate) fn hiding(self, name: &'static [u8]) -> Self {
         Self { hidden: Some(name), ..self }
     }
+
+    /// Declares that the reader needs no attributes.
+    #[must_use]
+    pub fn names_only(mut self) -> Self {
+        self.cursor.get_mut().wants_only_names = true;
+        self
+    }
 }
 
 /// The position of a directory listing.
@@ -80,6 +89,7 @@ pub(super) struct Cursor {
     dedup: ListingDedup,
     /// The last batch of directory entries came from a lease cache, and held all of its subvolume's entries.
     was_whole: bool,
+    wants_only_names: bool,
 }
 
 impl Cursor {
@@ -116,7 +126,7 @@ impl Volume {
         let mut cursor = listing.cursor.lock().await;
         if number < cursor.first {
             self.close_cursor(&listing.directory, &mut cursor);
-            *cursor = Cursor::default();
+            *cursor = Cursor { wants_only_names: cursor.wants_only_names, ..Cursor::default() };
         }
         let layout = self.layout(caller, &listing.directory).await?;
         while number >= cursor.first + cursor.batch.len() as u64 {
@@ -224,6 +234,7 @@ impl Volume {
                 DirEntry {
                     name: name.into(),
                     kind: file.attributes.mode >> 12,
+                    is_bare: false,
                     attributes: file.attributes.clone(),
                     is_leased: false,
                     is_hashed: false,
@@ -249,7 +260,7 @@ impl Volume {
         if std::mem::take(&mut cursor.was_whole) {
             return Ok(None);
         }
-        if cursor.open.is_some() {
+        if cursor.open.is_some() || self.lists_bare(cursor) {
             return self.fetch(caller, directory, cursor).await;
         }
         if at == 0 {
@@ -265,6 +276,7 @@ impl Volume {
         let named = |CachedDirEntry { name, attributes, has_link }| DirEntry {
             name,
             kind: attributes.mode >> 12,
+            is_bare: false,
             is_link: has_link && is_link(&attributes),
             is_in_migration: has_link && !is_link(&attributes),
             attributes,
@@ -276,7 +288,13 @@ impl Volume {
         Ok(Some(all.into_iter().map(named).collect()))
     }
 
-    /// Reads the next batch from the cursor's subvolume with READDIRP. Returns `None` at the subvolume's end.
+    /// Whether a listing uses READDIR, which reads no inodes. It cannot tell a link file from its data file, so it
+    /// relies on the record of listed names. A disperse set needs the attributes to find damaged entries.
+    fn lists_bare(&self, cursor: &Cursor) -> bool {
+        cursor.wants_only_names && !self.options.forces_readdirp && self.disperse_sets().is_empty()
+    }
+
+    /// Reads the next batch from the cursor's subvolume. Returns `None` at the subvolume's end.
     pub(super) async fn fetch(
         &self,
         caller: &Caller<'_>,
@@ -294,14 +312,32 @@ impl Volume {
                 *cursor.open.insert((member, answer.decode::<Reply<'_, OpenedFd>>()?.0.body.fd))
             }
         };
+        let is_bare: bool = self.lists_bare(cursor);
         let request = |_| {
+            let read: ReadDir<'_> =
+                ReadDir { gfid, fd, offset: cursor.offset, size: READDIR_BYTES, ..ReadDir::default() };
+            if is_bare {
+                return Request::ReadDir(read);
+            }
             let keys = [LINK, RECORD].iter().chain(subvolume.requested_xattrs);
             let xdata: Dict<'_> = keys.map(|key| (key.as_bytes(), Value::Uint(256))).collect();
-            Request::ReadDirP(ReadDir { gfid, fd, offset: cursor.offset, size: READDIR_BYTES, xdata })
+            Request::ReadDirP(ReadDir { xdata, ..read })
         };
         let one = BrickSet::one(member);
         let answer = subvolume.call(one, caller, &[], request).await.into_best(one)?;
-        let entries = answer.decode::<Reply<'_, Entries<EntryPlus<'_>>>>()?.0.body.0;
+        let entries: Vec<EntryPlus<'_>> = if is_bare {
+            let widen = |Entry { ino, offset, length, kind, name }| EntryPlus {
+                ino,
+                offset,
+                length,
+                kind,
+                name,
+                ..EntryPlus::default()
+            };
+            answer.decode::<Reply<'_, Entries<Entry<'_>>>>()?.0.body.0.into_iter().map(widen).collect()
+        } else {
+            answer.decode::<Reply<'_, Entries<EntryPlus<'_>>>>()?.0.body.0
+        };
         let Some(last) = entries.last() else {
             self.close_cursor(directory, cursor);
             return Ok(None);
@@ -310,6 +346,7 @@ impl Volume {
         let named = |entry: EntryPlus<'_>| DirEntry {
             name: entry.name.to_vec(),
             kind: entry.kind,
+            is_bare,
             is_link: is_link(&entry.attributes) && entry.values.contains(LINK),
             is_in_migration: entry.values.contains(RECORD)
                 || entry.values.contains(LINK) && !is_link(&entry.attributes),
@@ -329,7 +366,7 @@ impl Volume {
         if named.is_private() {
             return false;
         }
-        if named.is_directory() && !once.has_room() {
+        if (named.is_directory() || named.is_bare) && !once.has_room() {
             let belongs =
                 layout.hashed_subvolume(&named.name).filter(|at| self.subvolumes[*at].is_connected());
             return belongs.unwrap_or_default() == named.at;

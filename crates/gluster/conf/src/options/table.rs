@@ -347,7 +347,7 @@ pub const TABLE: &[VolumeOption] = &[
     row("disperse.background-heals", "cluster/disperse", "background-heals", Translator("8"), Int(0, 256), Clients(30703), Implemented),
     row("disperse.heal-wait-qlength", "cluster/disperse", "heal-wait-qlength", Translator("128"), Int(0, 65536), Clients(30703), Implemented),
     row("cluster.heal-timeout", "cluster/disperse", "!heal-timeout", Translator("600"), Int(60, 2147483647), Bricks(30703), Implemented),
-    row("dht.force-readdirp", "cluster/distribute", "use-readdirp", Translator("on"), Boolean, Clients(30705), class::LOOKUPS),
+    row("dht.force-readdirp", "cluster/distribute", "use-readdirp", Translator("on"), Boolean, Clients(30705), Implemented),
     row("disperse.read-policy", "cluster/disperse", "read-policy", Translator("gfid-hash"), OneOf(&["round-robin", "gfid-hash"]), Clients(30706), Implemented),
     row("cluster.shd-max-threads", "cluster/replicate", "shd-max-threads", Translator("1"), Int(1, 64), Clients(30712), Implemented),
     row("cluster.shd-wait-qlength", "cluster/replicate", "shd-wait-qlength", Translator("1024"), Int(1, 655536), Clients(30712), class::REPLICATION),

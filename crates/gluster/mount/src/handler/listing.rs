@@ -23,11 +23,16 @@ const UNKNOWN_INO: u64 = 0xffff_ffff;
 type Plus<'a> = (&'a PendingReply, u64, &'a Inode);
 
 impl Handler {
+    pub(super) fn open_directory(&self, volume: &FileSystem, inode: Arc<Inode>) -> Result<DirStream, Errno> {
+        let stream: DirStream = volume.open_dir(inode).map_err(to_fuse_errno)?;
+        Ok(if self.options.lists_attributes { stream } else { stream.names_only() })
+    }
+
     /// The open directory for the FUSE handle `fh`. If the previous daemon process opened it, it is reopened
     /// first.
     async fn directory(&self, volume: &Arc<FileSystem>, fh: u64) -> Result<Arc<Open<DirStream>>, Errno> {
         if let Some((node, _)) = self.directories.inherited(fh) {
-            let handle = volume.open_dir(self.inode(volume, node).await?).map_err(to_fuse_errno)?;
+            let handle = self.open_directory(volume, self.inode(volume, node).await?)?;
             self.directories.replace(fh, Open { volume: Arc::clone(volume), handle });
         }
         self.directories.get(fh)
