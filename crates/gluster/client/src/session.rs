@@ -232,6 +232,11 @@ impl Session {
         Ok(answer)
     }
 
+    /// Makes the next lookup of a directory reach the brick. The lease stays.
+    pub(crate) fn forget_attributes(&mut self, directory: &Gfid) {
+        self.cache.forget_facts(directory);
+    }
+
     /// Handles a brick's recall of the lease on `gfid`. If this returns true, call [`Session::return_lease`]
     /// as soon as no other cache, such as the kernel's, relies on results obtained under the lease.
     pub fn recall(&mut self, gfid: Gfid) -> bool {

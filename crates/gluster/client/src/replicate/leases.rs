@@ -22,6 +22,13 @@ impl Replicate {
         seen
     }
 
+    /// Makes the next lookup of a directory reach the bricks. No lease is recalled for a change made directly on a disk.
+    pub fn forget_attributes(&self, directory: &Gfid) {
+        for brick in &self.bricks {
+            self.transport.with_session(brick.number, &mut |session, _| session.forget_attributes(directory));
+        }
+    }
+
     /// Whether every connected brick has negotiated leases.
     pub fn has_leases(&self) -> bool {
         self.up().iter().all(|member| self.with_session(member, |_, _| Some(())).is_some())

@@ -199,6 +199,10 @@ impl Cache {
         Some(sums)
     }
 
+    pub fn forget_facts(&mut self, gfid: &Gfid) {
+        self.edit(gfid, |lease| lease.facts = None);
+    }
+
     fn edit(&mut self, gfid: &Gfid, edit: impl FnOnce(&mut Lease)) {
         if let Some(lease) = self.leases.get_mut(gfid) {
             self.bytes -= lease.bytes();

@@ -100,3 +100,13 @@ fn an_evicted_lease_is_returned_when_the_kernel_has_forgotten() {
         assert_eq!(session.is_idle(), is_returned);
     }
 }
+
+#[test]
+fn forgotten_attributes_are_cached_again_by_the_next_reply() {
+    let mut session = leased();
+    session.forget_attributes(&ROOT);
+    assert!(!session.replies_locally(&stat()));
+    let sent = session.send_request(&stat());
+    session.receive_grant(sent);
+    assert!(session.replies_locally(&stat()));
+}

@@ -131,7 +131,8 @@ impl Volume {
     /// Writes a new layout for a directory whose layout has holes or overlaps.
     async fn heal_layout(&self, caller: &Caller<'_>, gfid: Gfid) -> Result<(Layout, Iatt), Errno> {
         let held = self.lock_layout(gfid).await?;
-        // Another client may have repaired the layout before we got the lock.
+        // Another client or an administrator may have repaired the layout before we got the lock.
+        self.subvolumes.iter().for_each(|subvolume| subvolume.forget_attributes(&gfid));
         let found = self.lookup_on_all(caller, Loc::Inode(gfid)).await;
         let mut done = self.merge_directory_lookups(&found, gfid);
         if let Ok((layout, _)) = &mut done
