@@ -130,7 +130,7 @@ impl Replicate {
             quorum,
             has_arbiter: options.get("arbiter-count") == Some("1"),
             thin_arbiter: (subvolume.thin_arbiter.clone())
-                .map(|(index, file)| thin_arbiter::ThinArbiter { number: numbers[index], file }),
+                .map(|(index, file)| thin_arbiter::ThinArbiter::new(numbers[index], file)),
             has_granular_entry_heal: is_on("granular-entry-heal"),
             has_strict_locks: subvolume.has_strict_locks,
             ensures_durability: options.flag("ensure-durability").unwrap_or(true),

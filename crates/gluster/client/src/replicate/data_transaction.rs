@@ -100,7 +100,7 @@ impl Replicate {
         }
         if !missed.is_empty() {
             let record = Box::pin(self.update_data_changelogs(transaction, kept, 0, missed));
-            let recorded = self.blame_on_thin_arbiter(missed, TransactionType::Data, record).await;
+            let recorded = self.blame_on_thin_arbiter(missed, &[TransactionType::Data], record).await;
             self.invalidate_readable(missed);
             if !self.has_quorum(recorded?.succeeded()) {
                 return Err(Errno::NOTCONN);

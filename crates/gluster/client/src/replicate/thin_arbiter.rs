@@ -3,8 +3,10 @@
 //!
 //! *Invariant:* a change that only one brick has is acknowledged only after the thin arbiter blames the other one.
 //! A brick serves alone only while the thin arbiter does not blame it.
-//!
-//! This client caches no verdict, so it needs no lock by which a healer could recall one.
+
+mod verdict;
+
+use std::sync::Arc;
 
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{
@@ -13,13 +15,14 @@ use gluster_format::fop::{
 use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, ROOT};
 
+use self::verdict::{Verdict, VerdictCache};
 use super::{Replicate, TransactionType};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::healer_client::{HealerClient, PENDING_INDEX};
 use crate::transport::RawReply;
 
-/// The lock domain in which upstream's clients hold a lock while they cache the verdict (`AFR_TA_DOM_NOTIFY`).
+/// The lock domain in which clients hold a lock while they cache the verdict (`AFR_TA_DOM_NOTIFY`).
 const NOTIFY_DOMAIN: &str = "afr.ta.dom-notify";
 
 /// The lock domain that protects the changelog (`AFR_TA_DOM_MODIFY`).
@@ -37,6 +40,25 @@ pub(super) struct ThinArbiter {
     pub number: usize,
     /// The name of the replica set's file in the thin arbiter's root.
     pub file: String,
+    cache: Arc<VerdictCache>,
+}
+
+impl ThinArbiter {
+    pub fn new(number: usize, file: String) -> Self {
+        Self { number, file, cache: Arc::default() }
+    }
+}
+
+fn lock_request<'a>(gfid: Gfid, domain: &'a str, command: LockCommand, range: LockRange<'a>) -> Request<'a> {
+    let (command, kind): (u32, u32) = (command as u32, range.kind);
+    Request::InodeLk(InodeLk {
+        gfid,
+        command,
+        kind,
+        range,
+        domain: domain.as_bytes().into(),
+        ..InodeLk::default()
+    })
 }
 
 /// A replica set's file on the thin arbiter, with the lock owner of one operation on it.
@@ -79,16 +101,7 @@ impl ArbiterFile<'_> {
         work: impl Future<Output = Result<T, Errno>>,
     ) -> Result<T, Errno> {
         let request = |command: LockCommand, kind: LockKind| {
-            let (gfid, command, kind) = (self.gfid, command as u32, kind as u32);
-            let range = LockRange { kind, ..LockRange::default() };
-            Request::InodeLk(InodeLk {
-                gfid,
-                command,
-                kind,
-                range,
-                domain: domain.as_bytes().into(),
-                ..InodeLk::default()
-            })
+            lock_request(self.gfid, domain, command, LockRange { kind: kind as u32, ..LockRange::default() })
         };
         let connection: Option<u32> = self.set.transport.connection(self.number);
         self.call(request(LockCommand::SetWait, LockKind::Write)).await?;
@@ -96,6 +109,19 @@ impl ArbiterFile<'_> {
         self.call(request(LockCommand::Set, LockKind::Unlock)).await?;
         // A reconnect has dropped the lock.
         if self.set.transport.connection(self.number) == connection { outcome } else { Err(Errno::NOTCONN) }
+    }
+
+    /// Runs `work` under a cached verdict. The thin arbiter may have dropped the connection unnoticed, so a call
+    /// before and one after prove that the lock was held.
+    async fn under<T>(&self, verdict: &Verdict, work: impl Future<Output = T>) -> Result<T, Errno> {
+        self.confirm(verdict).await?;
+        let outcome: T = work.await;
+        self.confirm(verdict).await.map(|()| outcome)
+    }
+
+    async fn confirm(&self, verdict: &Verdict) -> Result<(), Errno> {
+        self.add(NO_COUNTS).await?;
+        if verdict.is_locked() { Ok(()) } else { Err(Errno::NOTCONN) }
     }
 
     /// Runs `work` while no client can change the counts or has a cached verdict.
@@ -145,9 +171,19 @@ impl Replicate {
         self.thin_arbiter.is_some() && self.up() != self.all()
     }
 
+    /// Handles a notice that a healer wants this client's lock in `domain`.
+    pub fn yield_verdict(&self, domain: &[u8]) {
+        if let Some(arbiter) = self.thin_arbiter.as_ref().filter(|_| domain == NOTIFY_DOMAIN.as_bytes()) {
+            arbiter.cache.recall();
+        }
+    }
+
     /// Fails if `replied` is one brick, and the thin arbiter blames it (EIO) or cannot be asked (ENOTCONN).
     pub(super) async fn check_with_thin_arbiter(&self, replied: BrickSet) -> Result<(), Errno> {
         let Some(arbiter) = self.thin_arbiter.as_ref().filter(|_| replied.len() == 1) else { return Ok(()) };
+        if arbiter.cache.against(self.all().difference(replied)).is_some() {
+            return Ok(());
+        }
         let read = async { self.arbiter_file(arbiter).await?.add(NO_COUNTS).await };
         let counts: Counts = Box::pin(read).await.map_err(|_| Errno::NOTCONN)?;
         if replied.iter().any(|brick| counts[brick] != [0; 3]) { Err(Errno::IO) } else { Ok(()) }
@@ -160,21 +196,36 @@ impl Replicate {
     pub(super) async fn blame_on_thin_arbiter<T>(
         &self,
         missed: BrickSet,
-        kind: TransactionType,
+        kinds: &[TransactionType],
         record: impl Future<Output = T>,
     ) -> Result<T, Errno> {
         let Some(arbiter) = self.thin_arbiter.as_ref().filter(|_| missed.len() == 1) else {
             return Ok(record.await);
         };
         let mut counts: Counts = NO_COUNTS;
-        missed.iter().for_each(|brick| counts[brick][kind as usize] = 1);
+        for brick in missed.iter() {
+            kinds.iter().for_each(|kind| counts[brick][*kind as usize] = 1);
+        }
         let blame = async {
+            if let Some(verdict) = arbiter.cache.against(missed) {
+                let file: ArbiterFile<'_> = ArbiterFile {
+                    set: self,
+                    number: arbiter.number,
+                    gfid: verdict.gfid(),
+                    owner: self.healer_caller(),
+                };
+                return file.under(&verdict, record).await.inspect_err(|_| arbiter.cache.recall());
+            }
             let file: ArbiterFile<'_> = self.arbiter_file(arbiter).await?;
+            let (recalls, verdict): (u64, Option<Verdict>) =
+                (arbiter.cache.recalls(), Verdict::lock(&file, missed).await);
             let both = async {
                 file.add(counts).await?;
                 Ok(record.await)
             };
-            file.with_lock(MODIFY_DOMAIN, both).await
+            let recorded: T = file.with_lock(MODIFY_DOMAIN, both).await?;
+            verdict.into_iter().for_each(|verdict| arbiter.cache.keep(verdict, recalls));
+            Ok(recorded)
         };
         Box::pin(blame).await.map_err(|errno| if errno == Errno::INVAL { Errno::IO } else { Errno::NOTCONN })
     }

@@ -16,7 +16,7 @@ use super::{HeldLocks, Loc, Lock, Replicate, Replies, TransactionType};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
-use crate::inode::SYMBOLIC_LINK;
+use crate::inode::{FILE, SYMBOLIC_LINK};
 
 /// The xdata key that makes a brick add a name to its granular entry index (`GF_XATTROP_ENTRY_IN_KEY`).
 const ENTRY_INDEX_KEY: &str = "glusterfs.xattrop-entry-create";
@@ -40,6 +40,16 @@ pub(crate) struct Transaction<'a> {
     /// The gfid and file type of the inode that the transaction creates. A brick that misses the create is
     /// blamed for the whole inode.
     pub creates: Option<(Gfid, u32)>,
+}
+
+impl Transaction<'_> {
+    /// The counts that a thin arbiter gets against a brick that has missed this: for a new file, the file's own.
+    const fn missed_kinds(&self) -> &[TransactionType] {
+        match self.creates {
+            Some((_, FILE)) => &[TransactionType::Data, TransactionType::Metadata],
+            _ => std::slice::from_ref(&self.kind),
+        }
+    }
 }
 
 impl Replicate {
@@ -304,7 +314,10 @@ impl Replicate {
             && !done.intersection(verdict.sources).is_empty()
         {
             let record = Box::pin(self.record_missed(held, transaction, done, replies));
-            recorded = self.blame_on_thin_arbiter(missed, transaction.kind, record).await.unwrap_or_default();
+            recorded = self
+                .blame_on_thin_arbiter(missed, transaction.missed_kinds(), record)
+                .await
+                .unwrap_or_default();
             self.invalidate_readable(missed);
         }
         guard.into_iter().for_each(|guard| self.unlock(guard));

@@ -80,6 +80,7 @@ impl Volume {
     /// Handles a brick's notice that another client wants this client's INODELK in `domain`.
     pub fn yield_lock(&self, gfid: &Gfid, domain: &[u8]) {
         self.disperse_sets().iter().for_each(|set| set.yield_lock(gfid, domain));
+        self.subvolumes.iter().for_each(|set| set.yield_verdict(domain));
     }
 
     /// Reopens a file whose subvolume was removed, on the subvolume that it was migrated to.

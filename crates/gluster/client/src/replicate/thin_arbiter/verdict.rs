@@ -1,0 +1,123 @@
+//! A client's cached verdict of the thin arbiter.
+//!
+//! The client locks one byte in [`NOTIFY_DOMAIN`] before it blames a brick. A healer locks the whole domain to read
+//! or clear the counts, so the blame stands, and need not be repeated, for as long as the client keeps its byte.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
+
+use gluster_format::Gfid;
+use gluster_format::fop::{LockCommand, LockKind, LockRange, Request};
+use gluster_format::rpc::Caller;
+
+use super::{ArbiterFile, NOTIFY_DOMAIN, lock_request};
+use crate::brick_set::BrickSet;
+use crate::transport::Transport;
+
+/// Bounds a healer's wait if the contention notice is lost or switched off.
+const LIFETIME: Duration = Duration::from_secs(30);
+
+/// The thin arbiter blames a brick. Dropping this releases the lock.
+pub(super) struct Verdict {
+    stale: BrickSet,
+    transport: Arc<dyn Transport>,
+    number: usize,
+    connection: Option<u32>,
+    gfid: Gfid,
+    owner: Caller<'static>,
+    byte: u32,
+}
+
+impl Verdict {
+    /// Takes the lock for a blame of `stale` that follows. Returns `None` while a healer has the domain.
+    pub async fn lock(file: &ArbiterFile<'_>, stale: BrickSet) -> Option<Self> {
+        let transport: Arc<dyn Transport> = Arc::clone(&file.set.transport);
+        let [.., a, b, c, d]: Gfid = transport.new_gfid();
+        let verdict: Self = Self {
+            stale,
+            connection: transport.connection(file.number),
+            transport,
+            number: file.number,
+            gfid: file.gfid,
+            owner: file.owner.clone(),
+            byte: u32::from_be_bytes([a, b, c, d]),
+        };
+        file.call(verdict.request(LockKind::Write)).await.ok().map(|_| verdict)
+    }
+
+    pub const fn gfid(&self) -> Gfid {
+        self.gfid
+    }
+
+    /// A reconnect drops the lock.
+    pub fn is_locked(&self) -> bool {
+        self.transport.connection(self.number) == self.connection
+    }
+
+    fn request(&self, kind: LockKind) -> Request<'static> {
+        let range: LockRange<'_> =
+            LockRange { kind: kind as u32, start: self.byte.into(), length: 1, ..LockRange::default() };
+        lock_request(self.gfid, NOTIFY_DOMAIN, LockCommand::Set, range)
+    }
+}
+
+impl Drop for Verdict {
+    fn drop(&mut self) {
+        if self.is_locked() {
+            drop(self.transport.call(self.number, &self.owner, &self.request(LockKind::Unlock), &[]));
+        }
+    }
+}
+
+#[derive(Default)]
+struct State {
+    verdict: Option<Arc<Verdict>>,
+    recalls: u64,
+}
+
+/// Holds at most one verdict. A transaction that uses it keeps the lock until it ends, even after a recall.
+#[derive(Default)]
+pub(super) struct VerdictCache(Mutex<State>);
+
+impl VerdictCache {
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn against(&self, stale: BrickSet) -> Option<Arc<Verdict>> {
+        let verdict: Option<Arc<Verdict>> = self.state().verdict.clone();
+        verdict.filter(|verdict| verdict.stale == stale && verdict.is_locked())
+    }
+
+    pub fn recalls(&self) -> u64 {
+        self.state().recalls
+    }
+
+    /// Caches a verdict, unless there has been a recall since [`Self::recalls`] returned `recalls`.
+    pub fn keep(self: &Arc<Self>, verdict: Verdict, recalls: u64) {
+        let verdict: Arc<Verdict> = Arc::new(verdict);
+        let replaced: Option<Arc<Verdict>> = {
+            let mut state: MutexGuard<'_, State> = self.state();
+            if state.recalls != recalls {
+                return;
+            }
+            state.verdict.replace(Arc::clone(&verdict))
+        };
+        drop(replaced);
+        let (cache, kept): (Weak<Self>, Weak<Verdict>) = (Arc::downgrade(self), Arc::downgrade(&verdict));
+        let expiry = verdict.transport.sleep(LIFETIME);
+        verdict.transport.spawn(Box::pin(async move {
+            let _ = expiry.await;
+            cache.upgrade().filter(|_| kept.strong_count() > 0).inspect(|cache| cache.recall());
+        }));
+    }
+
+    pub fn recall(&self) {
+        let recalled: Option<Arc<Verdict>> = {
+            let mut state: MutexGuard<'_, State> = self.state();
+            state.recalls += 1;
+            state.verdict.take()
+        };
+        drop(recalled);
+    }
+}
