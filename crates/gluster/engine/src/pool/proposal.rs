@@ -10,9 +10,6 @@ use super::{Change, NewBrick, Pool};
 /// The longest name of a file, which a brick's volfile must not exceed.
 const NAME_BYTES_MAX: usize = 254;
 
-const CACHE_FILE_MIN: &str = "performance.cache-min-file-size";
-const CACHE_FILE_MAX: &str = "performance.cache-max-file-size";
-
 impl Pool {
     /// Checks a change that [`Self::apply`] accepts.
     ///
@@ -64,18 +61,6 @@ fn check_new_replicas(volume: &Volume, new: &[NewBrick], replicas: u32) -> Resul
     Ok(())
 }
 
-/// GlusterFS's client does not start with a minimum above the maximum. A maximum of 0 means no limit.
-fn check_cached_file_sizes(volume: &Volume, key: &str, value: &str) -> Result<(), Refusal> {
-    let [least, most]: [&str; 2] = [CACHE_FILE_MIN, CACHE_FILE_MAX]
-        .map(|it| if it == key { value } else { options::value(&volume.options, it).unwrap_or_default() });
-    match options::size_bytes(most) {
-        Some(limit @ 1..) if options::size_bytes(least) > Some(limit) => Refusal::new(format!(
-            "cache-min-file-size ({least}) is greater than cache-max-file-size ({most})"
-        )),
-        _ => Ok(()),
-    }
-}
-
 fn check_option(volume: &Volume, key: &str, value: &str) -> Result<(), Refusal> {
     let Some(option): Option<&VolumeOption> = TABLE.iter().find(|option| option.key == key) else {
         return Ok(());
@@ -91,16 +76,6 @@ fn check_option(volume: &Volume, key: &str, value: &str) -> Result<(), Refusal> 
                     .any(|level| value.eq_ignore_ascii_case(level)) =>
         {
             Refusal::new(format!("{key} should be {{lazy|normal|aggressive}} or a number"))
-        }
-        (CACHE_FILE_MIN | CACHE_FILE_MAX, _) => check_cached_file_sizes(volume, key, value),
-        ("performance.rda-cache-limit", _)
-            if options::size_bytes(value) == Some(0)
-                && volume.subvolume_count() > 1
-                && ["performance.parallel-readdir", "performance.readdir-ahead"]
-                    .iter()
-                    .all(|key| options::is_on(&volume.options, key)) =>
-        {
-            Refusal::new("Value cannot be 0")
         }
         (_, ValueType::Int(0.., _)) if value.starts_with('-') => {
             Refusal::new(format!("invalid number format \"{value}\" in option \"{}\"", option.name))
@@ -177,18 +152,5 @@ mod tests {
         assert!(is_proposed(&add(brick(3, "/b"), false)) && is_proposed(&add(brick(1, "/b"), true)));
         assert!(!is_proposed(&add(brick(1, "/b"), false)));
         assert!(!is_proposed(&add(brick(3, &"/long".repeat(50)), true)));
-    }
-
-    #[test]
-    fn the_smallest_cached_file_cannot_exceed_the_largest() {
-        let set = |key: &str, value: &str| Change::Set {
-            volume: "v".into(),
-            options: vec![(key.into(), value.into())],
-        };
-        let mut pool = pool();
-        assert!(pool.check_proposal(&set(CACHE_FILE_MIN, "25MB")).is_ok());
-        pool.apply(&set(CACHE_FILE_MAX, "20MB")).unwrap();
-        assert!(pool.check_proposal(&set(CACHE_FILE_MIN, "20MB")).is_ok());
-        assert!(pool.check_proposal(&set(CACHE_FILE_MIN, "25MB")).is_err());
     }
 }
