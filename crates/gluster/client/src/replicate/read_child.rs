@@ -1,16 +1,19 @@
 //! Selects the brick to read from among the good copies (`afr_read_subvol_select_by_policy`).
 
-use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use gluster_format::Gfid;
 use gluster_format::volfile::Volume;
 
-use super::{Readable, Replicate, TransactionType};
+use super::{Readable, Replicate, Replies, TransactionType};
 use crate::brick_set::BrickSet;
 use crate::inode::Inode;
 use crate::state::TranslatorState;
 use crate::transport::Transport;
+
+/// Upstream's mount gets a larger read as several at once, which `read-hash-mode` 3 spreads over the bricks.
+const UPSTREAM_READ_BYTES: usize = 128 << 10;
 
 /// The values of `read-hash-mode`: the policy that chooses the replica to read from.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -35,6 +38,8 @@ struct Load {
     reads: AtomicU64,
     /// A moving average of the reads' round-trip times.
     latency_ns: AtomicU64,
+    /// The set's latest read went to this brick, and was larger than [`UPSTREAM_READ_BYTES`].
+    had_large_read: AtomicBool,
 }
 
 /// The options and load measurements that select a replica for reading.
@@ -70,16 +75,15 @@ impl ReadPolicy {
 
     fn by_mode(&self, gfid: &Gfid, among: BrickSet) -> Option<usize> {
         among.iter().min_by_key(|replica| {
-            let Load { reads, latency_ns } = &self.loads[*replica];
+            let Load { reads, latency_ns, had_large_read } = &self.loads[*replica];
             match self.mode {
                 ReadHashMode::First => 0,
                 ReadHashMode::Hash(salt) => {
                     let hash = super_fast_hash(&std::array::from_fn(|at| gfid[at] ^ salt[at]));
                     u64::from(hash as usize % self.loads.len() != *replica)
                 }
-                // Latency breaks ties, or a reader that waits for each reply would always get the first brick.
                 ReadHashMode::FewestReads => {
-                    reads.load(Relaxed) << u32::BITS | latency_ns.load(Relaxed).min(u32::MAX.into())
+                    2 * reads.load(Relaxed) + u64::from(had_large_read.load(Relaxed))
                 }
                 ReadHashMode::LowestLatency => latency_ns.load(Relaxed),
                 ReadHashMode::LatencyTimesReads => {
@@ -87,6 +91,12 @@ impl ReadPolicy {
                 }
             }
         })
+    }
+
+    fn record_size(&self, replica: usize, bytes: usize) {
+        for (other, load) in self.loads.iter().enumerate() {
+            load.had_large_read.store(other == replica && bytes > UPSTREAM_READ_BYTES, Relaxed);
+        }
     }
 
     fn record_latency(&self, replica: usize, sample_ns: u64) {
@@ -180,7 +190,7 @@ impl Replicate {
     }
 
     /// Awaits a read from one brick, and records its load and latency if the read policy uses them.
-    pub(super) async fn measured<T>(&self, replica: usize, read: impl Future<Output = T>) -> T {
+    pub(super) async fn measured(&self, replica: usize, read: impl Future<Output = Replies>) -> Replies {
         let policy = &self.read_policy;
         if matches!(policy.mode, ReadHashMode::First | ReadHashMode::Hash(_)) {
             return read.await;
@@ -189,6 +199,7 @@ impl Replicate {
         policy.loads[replica].reads.fetch_add(1, Relaxed);
         let outcome = read.await;
         policy.loads[replica].reads.fetch_sub(1, Relaxed);
+        policy.record_size(replica, outcome.successes().map(|(_, reply)| reply.record.len()).sum());
         policy.record_latency(replica, self.clock().saturating_sub(start).as_nanos() as u64);
         outcome
     }
@@ -199,8 +210,11 @@ mod tests {
     use super::*;
 
     fn policy(mode: ReadHashMode) -> ReadPolicy {
-        let load =
-            |(reads, latency_ns): (u64, u64)| Load { reads: reads.into(), latency_ns: latency_ns.into() };
+        let load = |(reads, latency_ns): (u64, u64)| Load {
+            reads: reads.into(),
+            latency_ns: latency_ns.into(),
+            ..Load::default()
+        };
         let loads = [(9, 100_000), (0, 900_000), (1, 200_000)].map(load).into();
         ReadPolicy { preferred: None, prefers_local: false, mode, loads }
     }
@@ -212,10 +226,13 @@ mod tests {
     }
 
     #[test]
-    fn the_faster_of_equally_busy_bricks_is_chosen() {
+    fn only_large_reads_alternate_between_equally_busy_bricks() {
         let policy = policy(ReadHashMode::FewestReads);
         policy.loads[1].reads.store(1, Relaxed);
-        assert_eq!(policy.by_mode(&[0; 16], BrickSet::first(3)), Some(2));
+        for (bytes, next) in [(1 << 20, 2), (4096, 1)] {
+            policy.record_size(1, bytes);
+            assert_eq!(policy.by_mode(&[0; 16], BrickSet::first(3)), Some(next));
+        }
     }
 
     #[test]
