@@ -141,6 +141,10 @@ impl DisperseSet {
         ConnectionSnapshot::now(&self.transport, Arc::clone(&self.numbers))
     }
 
+    pub fn has_all_bricks(&self) -> bool {
+        self.snapshot().still_connected() == self.all()
+    }
+
     /// A descriptor for DHT. It is unique in this process, so it can outlive a graph switch.
     fn new_fd(&self) -> i64 {
         (self.transport.new_lock_owner() & i64::MAX as u64) as i64

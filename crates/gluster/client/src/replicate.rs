@@ -165,7 +165,7 @@ impl Replicate {
         BrickSet::first(self.bricks.len())
     }
 
-    fn up(&self) -> BrickSet {
+    pub fn up(&self) -> BrickSet {
         self.all()
             .iter()
             .filter(|replica| self.transport.connection(self.bricks[*replica].number).is_some())

@@ -32,14 +32,19 @@ impl World {
         (whole.start..whole.end.min(BLOCKS)).map(move |at| Key::Block(file, at))
     }
 
+    /// Whether a power cut came before the growth of a file to block `at` was synced.
+    pub fn may_have_lost_growth(&self, file: Id, at: u32) -> bool {
+        let covers: Key = Key::Covers(file, at);
+        self.history.is_exposed(covers)
+            && self.history.possible(covers, View::since(self.now)).contains(&NOTHING)
+    }
+
     /// Whether a stripe of `blocks` may be torn: too few of its fragments matched when a client examined it, and a
     /// write to it was interrupted, or a power cut came before it, or the growth of the file to it, was synced.
     pub fn may_be_torn(&self, file: Id, blocks: Range<u32>) -> bool {
         let is_uncertain = |key: Key| self.history.has_interrupted_write(key) || self.history.is_exposed(key);
         let may_be_lost = |at: u32| {
-            let covers: Key = Key::Covers(file, at);
-            self.history.is_exposed(covers)
-                && self.history.possible(covers, View::since(self.now)).contains(&NOTHING)
+            self.may_have_lost_growth(file, at) || self.unconfirmed.contains(&Key::Covers(file, at))
         };
         blocks.clone().any(|at| self.unconfirmed.contains(&Key::Block(file, at)))
             && (blocks.clone().any(may_be_lost) || self.stripe_mates(file, blocks).any(is_uncertain))

@@ -73,11 +73,13 @@ impl World {
     /// The shards and markers that belong to no file, or lie beyond its end.
     fn leaked(&self, bricks: usize, shard_bytes: u32) -> Vec<(usize, Id, Option<u32>)> {
         let mut sizes: BTreeMap<Id, u64> = BTreeMap::new();
+        let mut named: Vec<Id> = Vec::new();
         let mut found: Vec<(usize, Id, Option<u32>)> = Vec::new();
         for (brick, server) in self.servers[..bricks].iter().enumerate() {
             server.disk.inspect(|image| {
                 for node in image.nodes.iter().filter(|node| node.names > 0) {
                     let gfid = node.xattr(brick::GFID).and_then(|gfid| gfid.try_into().ok());
+                    named.extend(gfid.map(id));
                     if let Some((gfid, size)) = gfid.zip(recorded_size(node)) {
                         let largest: &mut u64 = sizes.entry(id(gfid)).or_default();
                         *largest = size.max(*largest);
@@ -97,6 +99,10 @@ impl World {
             // A marker waits as long as a brick has the file, which an interrupted removal may have left there.
             if index.is_none() && self.is_remnant(*file) && sizes.contains_key(file) {
                 return false;
+            }
+            // If that copy had yet to be healed, it has no size, and the marker stands for all shards.
+            if self.is_remnant(*file) && named.contains(file) && !sizes.contains_key(file) {
+                return !markers.contains(file);
             }
             index
                 .is_none_or(|index| sizes.get(file).is_none_or(|size| *size < u64::from(index * shard_bytes)))

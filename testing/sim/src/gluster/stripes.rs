@@ -99,8 +99,15 @@ impl World {
                 None => 0 < reaching && reaching < fragments.len(),
             };
             if is_unconfirmed {
-                let blocks = self.blocks_in_stripe(brick, inode, stripe);
-                self.unconfirmed.extend(blocks);
+                for block in self.blocks_in_stripe(brick, inode, stripe) {
+                    self.unconfirmed.insert(block);
+                    // The stripe stays torn when a later write makes the file's size certain again.
+                    if let Key::Block(file, at) = block
+                        && self.may_have_lost_growth(file, at)
+                    {
+                        self.unconfirmed.insert(Key::Covers(file, at));
+                    }
+                }
             }
         }
     }

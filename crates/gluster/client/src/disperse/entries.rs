@@ -21,6 +21,7 @@ use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
 use crate::inode::{FILE, kind};
 use crate::transport::RawReply;
+use crate::volume::ONLY_LINK_FILE;
 
 fn gfid_in(reply: &RawReply) -> Result<Gfid, Errno> {
     attributes_in(reply).map(|attributes| attributes.gfid)
@@ -143,6 +144,11 @@ impl DisperseSet {
             Request::RmDir(it) => vec![(it.parent, &it.name)],
             _ => return Err(Errno::INVAL),
         };
+        if let Request::Unlink(it) = original
+            && it.xdata.contains(ONLY_LINK_FILE)
+        {
+            Box::pin(self.agree_on_mode(it.parent, &it.name)).await?;
+        }
         let is_removal: bool = matches!(original, Request::Unlink(_) | Request::RmDir(_));
         let key: fn(&RawReply) -> Result<Gfid, Errno> =
             if is_removal { |_| Ok(Gfid::default()) } else { gfid_in };

@@ -62,7 +62,8 @@ impl DisperseSet {
     }
 
     /// Puts an inode into the indices of `bricks`. Upstream's healer never clears the data mark of an inode
-    /// that is neither a file nor a directory, so `has_data` must be false for those.
+    /// that is neither a file nor a directory, so `has_data` must be false for those. A file's data mark also says that
+    /// an overwrite may be unfinished, after which a hole in one fragment tears its stripe.
     pub(super) async fn request_heal(
         &self,
         gfid: Gfid,
@@ -274,9 +275,10 @@ impl DisperseSet {
         Ok(())
     }
 
-    async fn heal_metadata(self: &Arc<Self>, gfid: Gfid) -> Result<(), Errno> {
+    pub(super) async fn heal_metadata(self: &Arc<Self>, gfid: Gfid) -> Result<(), Errno> {
         let mut transaction: Joined = self.join_unchanged(gfid).await?;
-        if transaction.good().len() >= self.data_bricks() && self.reconcile(&transaction).await? {
+        let is_usable: bool = transaction.good().len() >= self.data_bricks();
+        if is_usable && self.reconcile(&transaction).await? {
             drop(transaction);
             transaction = self.join_unchanged(gfid).await?;
         }
@@ -287,6 +289,11 @@ impl DisperseSet {
         }
         let sources: Vec<(usize, BrickCopy)> = self.copies(&transaction, found.sources(METADATA)).await;
         let wanted: &BrickCopy = self.prevailing(&sources)?;
+        for (source, (own, _)) in &sources {
+            if !is_usable && *own != wanted.0 {
+                self.copy_metadata(&transaction, *source, own, wanted).await?;
+            }
+        }
         for (sink, (own, _)) in self.copies(&transaction, sinks).await {
             let Some((_, fragment)) = found.fragments(BrickSet::one(sink)).next() else { continue };
             // A stored zero would pass for the start of an interrupted version step.

@@ -85,9 +85,14 @@ impl Health {
         if voters.len() < self.fragments.len() || counter == DATA && self.is_file() {
             return None;
         }
-        let mut versions: Vec<u64> = self.fragments(voters).map(|(_, it)| it.version[counter]).collect();
-        versions.sort_unstable_by_key(|version| std::cmp::Reverse(*version));
-        Some((versions[0], self.select(|it| it.version[counter] >= versions[data_bricks - 1])))
+        // An empty copy has a high version, but knows less than any other.
+        let rank = |(brick, it): (usize, &Fragment)| {
+            (!version::is_of_empty_copy(voters.len(), it.version[counter], brick), it.version[counter])
+        };
+        let mut ranks: Vec<(bool, u64)> = self.fragments(voters).map(rank).collect();
+        ranks.sort_unstable_by_key(|rank| std::cmp::Reverse(*rank));
+        let latest = self.fragments(voters).filter(|it| rank(*it) >= ranks[data_bricks - 1]);
+        Some((ranks[0].1, latest.map(|(brick, _)| brick).collect()))
     }
 
     /// The bricks with the highest metadata version, however few they are.
@@ -155,9 +160,13 @@ impl Health {
         members.map_or(self.unreachable(), |members| members.intersection(self.unreachable()))
     }
 
-    /// Whether the inode may have enough fragments with those of unreachable bricks. That is so if only stale bricks
+    /// Whether the inode may have enough fragments with those of unreachable bricks. A file may if only stale bricks
     /// lack it: an fsync has left them out, so a power cut can take its name from them without a mark.
     pub fn may_be_on_unreachable(&self, data_bricks: usize) -> bool {
+        // Undoing a rename over a directory leaves the target absent from a brick that is not stale.
+        if self.kind() == crate::inode::DIRECTORY {
+            return self.named().union(self.unreachable()).len() >= data_bricks;
+        }
         let versions = self.fragments(self.named()).map(|(_, it)| it.version[DATA] & !HEALING);
         versions.filter_map(|it| version::members(self.fragments.len(), it)).any(|members| {
             members.intersection(self.absent()).is_empty()
@@ -292,6 +301,11 @@ mod tests {
         Ok(Fragment { attributes, version, has_version: true, dirty, size, ..Fragment::default() })
     }
 
+    fn directory(version: u64) -> Result<Fragment, Errno> {
+        let attributes = Iatt { mode: 0o40_755, ..Iatt::default() };
+        file(version, 0, 0, 0).map(|it| Fragment { attributes, ..it })
+    }
+
     fn verdict(fragments: [Result<Fragment, Errno>; 3]) -> (u64, Vec<usize>) {
         let health = Health::new(fragments.into(), 2);
         (health.size(), health.good().iter().collect())
@@ -316,10 +330,6 @@ mod tests {
 
     #[test]
     fn a_directory_needs_no_common_version_if_all_bricks_answer() {
-        let directory = |version| {
-            let attributes = Iatt { mode: 0o40_755, ..Iatt::default() };
-            file(version, 0, 0, 0).map(|it| Fragment { attributes, ..it })
-        };
         assert_eq!(verdict([directory(7), directory(5), directory(9)]), (0, vec![0, 2]));
         assert_eq!(verdict([directory(7), directory(5), Err(Errno::NOTCONN)]), (0, vec![]));
     }
@@ -348,5 +358,13 @@ mod tests {
     fn an_unreadable_file_has_the_size_of_its_latest_fragment() {
         let fragments = [file(1, 0, 0, 1), file(5, 3000, 3, 1), file(4, 0, 0, 0)];
         assert_eq!(Health::new(fragments.into(), 2).latest_size(), Some(3000));
+    }
+
+    #[test]
+    fn a_stale_copy_of_a_directory_is_preferred_to_an_empty_one() {
+        let stale = version::next(3, 0, BrickSet::first(3));
+        let latest = version::next(3, stale, BrickSet::first(2));
+        let copies = [latest, version::outdated(latest, 1), stale].map(directory);
+        assert_eq!(verdict(copies), (0, vec![0, 2]));
     }
 }

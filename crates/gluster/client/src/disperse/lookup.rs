@@ -12,12 +12,12 @@ use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 use gluster_format::xdr::Xdr;
 
-use super::DisperseSet;
 use super::answers::{Answers, groups};
 use super::fragment::{self, DATA, Fragment, PREFIX};
 use super::health::Health;
 use super::metadata::{Metadata, shared_xattrs};
 use super::target::Target;
+use super::{DisperseSet, version};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::inode::{DIRECTORY, FILE, kind};
@@ -120,7 +120,7 @@ impl DisperseSet {
             let inode: Health = Health::new(fragments, self.data_bricks());
             if inode.is_stale_unmarked() {
                 // If that fails, the next lookup finds the same.
-                let _ = self.request_heal(gfid, inode.good(), matches!(inode.kind(), FILE | DIRECTORY)).await;
+                let _ = self.request_heal(gfid, inode.good(), inode.kind() == DIRECTORY).await;
             }
             self.heal_if_stale(gfid, &inode);
             return self.present(&answers.take(BrickSet::one(brick))?, size);
@@ -132,7 +132,11 @@ impl DisperseSet {
             let (Reply { xdata, body, .. }, _) = reply.decode::<Reply<'_, Attributes>>().ok()?;
             let fragment: Fragment = Fragment::read(body.attributes, &xdata, self.code(), self.numbers.len());
             let by_length: u64 = fragment.attributes.size.saturating_mul(self.data_bricks() as u64);
-            Some(if fragment.damage.is_some() || fragment.size == 0 { by_length } else { fragment.size })
+            // Upstream's client acknowledges writes before it stores the size. This one does not.
+            let is_unrecorded: bool = fragment.size == 0
+                && (fragment.dirty[DATA] == 0
+                    || version::members(self.numbers.len(), fragment.version[DATA]).is_none());
+            Some(if fragment.damage.is_some() || is_unrecorded { by_length } else { fragment.size })
         };
         let size: u64 = size.or_else(|| stored(&reply)).unwrap_or_default();
         self.present_with(&reply, size, Health::new(fragments, self.data_bricks()).links(self.data_bricks()))

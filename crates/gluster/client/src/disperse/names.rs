@@ -53,6 +53,21 @@ impl DisperseSet {
         Ok(())
     }
 
+    /// Heals a file's metadata if the bricks differ in its mode. Each brick decides by itself whether it has a link
+    /// file, so a conditional unlink would otherwise remove the good fragments and leave the stale ones.
+    pub(super) async fn agree_on_mode(self: &Arc<Self>, parent: Gfid, name: &[u8]) -> Result<(), Errno> {
+        let answers: Answers =
+            self.ask_all(&Caller::default(), parent, &Self::lookup_request(parent, name)).await;
+        let found: Vec<Iatt> = answers.iter().filter_map(|(_, it)| it.and_then(attributes_in).ok()).collect();
+        match found
+            .iter()
+            .find(|one| found.iter().any(|other| other.gfid == one.gfid && other.mode != one.mode))
+        {
+            Some(disputed) => self.heal_metadata(disputed.gfid).await,
+            None => Ok(()),
+        }
+    }
+
     /// Locks a directory and heals one of its names. The caller holds no other lock of this layer.
     pub(super) async fn settle_name(
         self: &Arc<Self>,

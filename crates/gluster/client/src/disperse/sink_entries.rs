@@ -185,6 +185,9 @@ impl SinkEntry<'_> {
         let has_data: bool = matches!(kind(mode), FILE | DIRECTORY);
         self.set.request_heal(gfid, inode.present(), has_data).await?;
         let latest = |counter: usize| {
+            if !inode.sources(counter).is_empty() {
+                return inode.version()[counter];
+            }
             let versions =
                 inode.fragments(inode.present()).map(|(_, it)| it.version[counter] & !version::HEALING);
             versions.max().unwrap_or_default()

@@ -36,6 +36,11 @@ pub const fn outdated(current: u64, brick: usize) -> u64 {
     }
 }
 
+/// Whether `version` is [`outdated`] for one of this client's versions.
+pub fn is_of_empty_copy(bricks: usize, version: u64, brick: usize) -> bool {
+    members(bricks, version.wrapping_add(1 + brick as u64)).is_some()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -207,6 +207,11 @@ impl Replicate {
         Box::pin(self.heal_kinds(&job, &counters)).await
     }
 
+    /// Heals an inode in every respect, whatever the options allow a mount.
+    pub async fn heal_now(&self, gfid: Gfid) -> Result<(), Errno> {
+        self.heal(gfid, [true; 3]).await.map(drop)
+    }
+
     async fn heal_kinds(&self, job: &HealJob, counters: &[TransactionType]) -> Result<HealOutcome, Errno> {
         let mut outcomes = Vec::new();
         let mut needs_metadata = counters.contains(&TransactionType::Metadata);

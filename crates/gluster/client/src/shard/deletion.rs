@@ -17,8 +17,8 @@ use uuid::Uuid;
 
 use super::file::SizeLock;
 use super::format::{
-    BLOCK_SIZE_MIN, FILE_SIZE, FILE_SIZE_MAX, Geometry, MARKER_DIRECTORY, SHARD_DIRECTORY, marker_name,
-    shard_name,
+    BLOCK_SIZE_MIN, Damage, FILE_SIZE, FILE_SIZE_MAX, Geometry, MARKER_DIRECTORY, SHARD_DIRECTORY,
+    marker_name, shard_name,
 };
 use super::shards::Removed;
 use super::state::FileState;
@@ -55,7 +55,7 @@ enum Outcome {
 #[derive(Clone, Copy)]
 enum Survivor<'a> {
     Locked(&'a SizeLock<'a>),
-    /// Its size is unknown, so it keeps all shards.
+    /// Its size is unknown, so it keeps all shards, and the marker that leads to them.
     Damaged,
 }
 
@@ -223,13 +223,16 @@ impl Sharding {
         if let Some(directory) = directory
             && let Some((marker, _)) = optional(self.volume.lookup(root, directory, name.as_bytes()).await)?
         {
-            let Ok(marked) = self.decode(&marker.requested_xattrs()) else {
-                report_damaged_marker(&name);
-                return Ok(Outcome::Done);
+            let marked: Geometry = match self.decode(&marker.requested_xattrs()) {
+                Ok(Some(marked)) => marked,
+                // Self-heal creates a marker before it copies the xattrs. An interrupted removal can leave only that
+                // copy, which stands for any shard.
+                Ok(None) | Err(Damage::Missing(_)) => Geometry::new(BLOCK_SIZE_MIN, FILE_SIZE_MAX),
+                Err(Damage::Invalid(_)) => {
+                    report_damaged_marker(&name);
+                    return Ok(Outcome::Done);
+                }
             };
-            // Self-heal creates a marker before it copies the xattrs. An interrupted removal can leave only that
-            // copy, which stands for any shard.
-            let marked: Geometry = marked.unwrap_or(Geometry::new(BLOCK_SIZE_MIN, FILE_SIZE_MAX));
             geometry = geometry.into_iter().chain([marked]).max_by_key(|geometry| geometry.shards().end);
         }
         let Some(geometry) = geometry else { return Ok(Outcome::Done) };
@@ -241,13 +244,13 @@ impl Sharding {
         match self.presence_after_cleanup(file).await? {
             Presence::Linked => match survivor {
                 None => return Ok(Outcome::NeedsSize),
-                Some(Survivor::Damaged) => {}
+                Some(Survivor::Damaged) => return Ok(Outcome::Postponed),
                 Some(Survivor::Locked(locked)) => {
                     let beyond: Range<u64> = locked.base.geometry.shards().end..geometry.shards().end;
                     self.volume.check_file_lock(&locked.lock)?;
                     let removed: Removed = self.remove_healed_shards(file, beyond).await?;
                     self.sync_removal(&removed).await?;
-                    if !removed.kept.is_empty() {
+                    if !removed.kept.is_empty() || !self.volume.has_had_all_bricks_since(epoch) {
                         return Ok(Outcome::Postponed);
                     }
                 }

@@ -43,12 +43,16 @@ impl ShardedFile<'_> {
     }
 
     async fn resize(&self, caller: &Caller<'_>, locked: &mut SizeLock<'_>, size: u64) -> Result<(), Errno> {
-        let old: Geometry = locked.base.geometry;
         self.state.delay(Delayed { blocks: 0, mtime: Some(self.now()) });
-        if size > old.size {
+        if size > locked.base.geometry.size {
             self.cut_leftovers(caller, locked).await?;
-            return self.grow(locked, size).await;
+            self.grow(locked, size).await?;
+            // A replica that has just reconnected may have recorded a larger size.
+            if size == locked.base.geometry.size {
+                return Ok(());
+            }
         }
+        let old: Geometry = locked.base.geometry;
         let beyond: Range<u64> = size.div_ceil(old.block_size).max(1)..old.shards().end;
         if !beyond.is_empty() {
             Box::pin(self.discard_shards(caller, old, beyond)).await?;
@@ -76,9 +80,11 @@ impl ShardedFile<'_> {
         range: Range<u64>,
     ) -> Result<(), Errno> {
         self.state.note_removals();
+        let epoch: u64 = self.volume.transport().epoch();
         let Removed { blocks, kept } = self.sharding.remove_healed_shards(self.inode.gfid, range).await?;
         self.state.delay(Delayed { blocks: (blocks.unwrap_or_default() as i64).wrapping_neg(), mtime: None });
-        if kept.is_empty() {
+        // A disconnected brick may have a shard whose creation was interrupted.
+        if kept.is_empty() && self.volume.has_had_all_bricks_since(epoch) {
             return Ok(());
         }
         self.sharding.mark(self.inode, old).await?;

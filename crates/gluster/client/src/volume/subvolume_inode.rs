@@ -29,7 +29,7 @@ const REBALANCE_PID: i32 = -3;
 
 /// The xdata key that makes UNLINK fail with EBUSY unless the file is a link file
 /// (`DHT_SKIP_NON_LINKTO_UNLINK`). `ONLY_CLOSED` requires that it is not open (`DHT_SKIP_OPEN_FD_UNLINK`).
-pub(super) const ONLY_LINK_FILE: &str = "unlink-only-if-dht-linkto-file";
+pub(crate) const ONLY_LINK_FILE: &str = "unlink-only-if-dht-linkto-file";
 pub(super) const ONLY_CLOSED: &str = "dont-unlink-for-open-fd";
 
 /// The xattr in which bricks store a client's SELinux label.

@@ -160,3 +160,17 @@ fn a_file_can_be_located_after_a_brick_dies_while_parking_it() {
          on c1>b3 Rename: kill b3; c1 Stat b; mend",
     );
 }
+
+#[test]
+fn an_undone_rename_keeps_the_directory_that_it_had_replaced() {
+    check(
+        &dispersed(2, 1),
+        "c0 Mkdir d; c0 Mkdir e; cut b0; c0 Write a; on c0>b2 Rename: kill c0; c0 RenameDirectory e d; mend
+         c1 Stat e; cut b0; c1 Stat d",
+    );
+}
+
+#[test]
+fn marking_a_short_fragment_does_not_tear_a_stripe_with_a_hole() {
+    check(&dispersed(4, 2), "c0 Write a; sync; c0 Write a w0 w1; power b0; power b4; c1 Stat a; c1 Read a");
+}

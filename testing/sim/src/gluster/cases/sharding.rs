@@ -142,3 +142,11 @@ fn a_replica_that_only_one_brick_blames_gets_the_right_size() {
          c1 Write a w0 !; cut b0; c1 Stat a !",
     );
 }
+
+#[test]
+fn a_truncation_removes_a_shard_that_only_a_disconnected_brick_has() {
+    check(
+        &sharded(1, Replication::Three),
+        "c0 Write a w0; on c0>b1 MkNod internal/#1.2: kill c0; c0 Write a w2; cut b1; c1 Write a t1; mend",
+    );
+}

@@ -94,8 +94,8 @@ impl DisperseSet {
         }
         let found: &Health = transaction.found();
         let bricks: BrickSet = found.present().difference(found.sources(DATA));
-        if !bricks.is_empty() && !found.is_dirty(DATA) {
-            self.request_heal(transaction.gfid(), found.sources(DATA), true).await?;
+        if !bricks.is_empty() && !found.is_dirty(DATA) && !found.is_dirty(METADATA) {
+            self.request_heal(transaction.gfid(), found.sources(DATA), false).await?;
         }
         for (sink, fragment) in found.fragments(bricks) {
             let version: [u64; 2] = [found.version()[DATA] | HEALING, fragment.version[METADATA]];

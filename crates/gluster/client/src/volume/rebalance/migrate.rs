@@ -78,7 +78,13 @@ pub(super) async fn create_destination<'a>(
         match optional(destination.subvolume().lookup(&dht_caller(), Loc::Name(*parent, name)).await)? {
             // Reuse the inode: a client may still have it open from an earlier attempt, and would mirror
             // writes into a replaced one.
-            Some(found) if found.attributes.gfid == source.gfid => continue,
+            Some(found) if found.attributes.gfid == source.gfid => {
+                if found.readable.data != destination.subvolume().data_bricks() {
+                    // If the blame stays, the verification of the copy fails.
+                    let _ = Box::pin(destination.subvolume().heal_now(source.gfid)).await;
+                }
+                continue;
+            }
             Some(found) if found.is_link_file() => {
                 let stale = SubvolumeInode { gfid: found.attributes.gfid, ..destination };
                 stale.unlink(*parent, name, &[ONLY_LINK_FILE, ONLY_CLOSED]).await?;
