@@ -14,6 +14,7 @@ mod pages;
 mod positions;
 mod resent;
 mod restart;
+mod shrinking;
 mod stat_retries;
 mod timeouts;
 mod xattrs;
@@ -48,6 +49,7 @@ use introspection::Introspection;
 use locks::{LockRecords, Waiters};
 use positions::Positions;
 pub use restart::UPGRADE;
+use shrinking::Shrinking;
 use stat_retries::StatRetries;
 
 type Outcome = Result<Answer, Errno>;
@@ -99,6 +101,7 @@ pub struct Handler {
     current: RwLock<Arc<FileSystem>>,
     is_distributed: AtomicBool,
     hold: Hold,
+    shrinking: Shrinking,
     connections: Arc<BrickConnections>,
     nodes: Arc<Nodes>,
     kernel: Arc<KernelCache>,
@@ -159,6 +162,7 @@ impl Handler {
             is_distributed: volume.is_distributed().into(),
             current: RwLock::new(volume),
             hold: Hold::default(),
+            shrinking: Shrinking::default(),
             connections: Arc::clone(connections),
             nodes,
             kernel,
@@ -191,6 +195,7 @@ impl Handler {
         let mut current = self.current.write().await;
         let before = std::mem::replace(&mut *current, Arc::clone(volume));
         self.is_distributed.store(volume.is_distributed(), Relaxed);
+        self.shrinking.note_graph_switch(Instant::now());
         self.nodes.switch_graph(|inode| volume.adopt(&before, inode));
         drop(current);
         for (number, file) in self.files.entries() {
@@ -271,6 +276,9 @@ impl Handler {
             _ if request.unique.is_resent() => Box::pin(self.answer_resent(&request, &pending)).await,
             _ => self.dispatch(&request, &pending).await,
         };
+        while matches!(outcome, Err(Errno::NOTCONN)) && Box::pin(self.pause_for_retry(&request)).await {
+            outcome = Box::pin(self.dispatch(&request, &pending)).await;
+        }
         if let (Err(Errno::NOENT), Operation::Open(_) | Operation::Readlink | Operation::Getattr(_)) =
             (&outcome, request.operation)
         {

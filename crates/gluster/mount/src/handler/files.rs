@@ -69,11 +69,19 @@ impl Handler {
 
     pub(super) async fn read(&self, call: Call, read: &ReadIn, pending: &PendingReply) {
         let caller = self.caller(&call.request());
-        let done = match self.file(read.fh).await {
-            Ok(file) => {
-                file.volume.read(&caller, &file.handle, read.offset, read.size).await.map_err(to_fuse_errno)
+        let done = loop {
+            let done = match self.file(read.fh).await {
+                Ok(file) => file
+                    .volume
+                    .read(&caller, &file.handle, read.offset, read.size)
+                    .await
+                    .map_err(to_fuse_errno),
+                Err(errno) => Err(errno),
+            };
+            if !matches!(done, Err(Errno::NOTCONN)) || !Box::pin(self.pause_for_retry(&call.request())).await
+            {
+                break done;
             }
-            Err(errno) => Err(errno),
         };
         let shards: &[Gfid] = done.as_ref().map_or(&[], ReadBytes::other_inodes);
         self.note_read(pending, call.request().node, read, shards);
@@ -121,6 +129,7 @@ impl Handler {
                 done(flushed)
             }
             Operation::Fsync(args) => {
+                Box::pin(self.await_commit()).await;
                 let file = self.file(args.fh).await?;
                 done(file.volume.fsync(caller, &file.handle, args.fsync_flags & 1 != 0).await)
             }
