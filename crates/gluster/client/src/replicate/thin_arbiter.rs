@@ -167,7 +167,7 @@ impl Replicate {
     }
 
     /// Whether only the thin arbiter can tell if the connected brick is up to date.
-    pub(super) fn needs_thin_arbiter(&self) -> bool {
+    pub fn needs_thin_arbiter(&self) -> bool {
         self.thin_arbiter.is_some() && self.up() != self.all()
     }
 

@@ -123,6 +123,12 @@ impl Volume {
             };
             let replicate = &self.subvolumes[at];
             let (member, answer) = match replicate.read_from(inode, caller, counter, request).await {
+                Err(Errno::IO) if gfid == ROOT && replicate.needs_thin_arbiter() => {
+                    // The kernel needs the root's attributes to reach `.meta`, and to unmount.
+                    let up: BrickSet = replicate.up();
+                    let answer = Box::pin(replicate.call(up, caller, &[], request)).await.into_best(up)?;
+                    return Ok(answer.decode::<Reply<'_, Attributes>>()?.0.body.attributes);
+                }
                 Err(Errno::IO) => return Box::pin(replicate.split_brain_attributes(gfid)).await,
                 answer => answer?,
             };
