@@ -95,9 +95,13 @@ impl Glusterd {
         loss: DataLoss,
     ) -> Result<(), Refusal> {
         let (volume, leaving): (&Volume, _) = (pool.volume(name)?, [brick(pool, name, spec)?]);
-        self.check_copies(volume, &leaving, loss)?;
         let request = PeerRequest::StopBrick { volume: name.to_owned(), path: spec.path.clone() };
         let stop = || self.require(leaving[0].server, &spec.host, request, Phase::PreValidation);
+        // Without replicas the brick does not become a heal sink, so it keeps its files.
+        if !volume.is_redundant() {
+            return stop();
+        }
+        self.check_copies(volume, &leaving, loss)?;
         self.with_stopped_bricks(volume, &leaving, || self.recheck_copies(volume, &leaving, loss), stop)
     }
 

@@ -188,12 +188,12 @@ pub fn distributed_brick_is_reset() -> anyhow::Result<()> {
     count("0")?;
     run(
         &pool,
-        "volume reset-brick v $host:/srv/b start --accept-data-loss; volume reset-brick v $host:/srv/b $host:/srv/b commit force",
+        "volume reset-brick v $host:/srv/b start; volume reset-brick v $host:/srv/b $host:/srv/b commit force",
     )?;
     count("20")?;
     run(
         &pool,
-        "volume reset-brick v $host:/srv/b start --accept-data-loss; rm -r /srv/b; volume reset-brick v $host:/srv/b $host:/srv/b commit",
+        "volume reset-brick v $host:/srv/b start; rm -r /srv/b; volume reset-brick v $host:/srv/b $host:/srv/b commit",
     )?;
     count(&run(&pool, "ls /srv/a | wc -l")?)?;
     count("20").map(drop)
