@@ -9,6 +9,7 @@ use gluster_format::fop::{Reply, Request, Values, XattrOp};
 use gluster_format::rpc::Caller;
 
 use super::{DIRTY, Replicate, Replies};
+use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::inode::{DIRECTORY, FILE};
 
@@ -46,6 +47,8 @@ pub(super) struct ChangelogVerdict {
     pub sources: BrickSet,
     /// The bricks that every reply blames.
     pub blamed_by_all: BrickSet,
+    /// A brick had no room to update its changelog.
+    pub lacks_space: bool,
 }
 
 impl Replicate {
@@ -64,7 +67,8 @@ impl Replicate {
         let replied = replies.succeeded();
         let sources =
             if counter == TransactionType::Data { replied.intersection(self.data_bricks()) } else { replied };
-        let mut verdict = ChangelogVerdict { replied, sources, blamed_by_all: self.all() };
+        let lacks_space: bool = !replies.failed_with(Errno::NOSPC).is_empty();
+        let mut verdict = ChangelogVerdict { replied, sources, lacks_space, blamed_by_all: self.all() };
         for (_, answer) in replies.successes() {
             let reply = answer.decode::<Reply<'_, Values<'_>>>();
             let blamed = reply.map_or(self.all(), |(reply, _)| self.blamed_in(&reply.body.values, counter));

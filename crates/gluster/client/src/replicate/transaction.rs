@@ -238,7 +238,11 @@ impl Replicate {
         let verdict = self.update_changelogs(held, held.members, transaction, 1, BrickSet::NONE).await;
         if !self.has_quorum(verdict.replied) || verdict.sources.is_empty() {
             self.update_changelogs(held, verdict.replied, transaction, -1, BrickSet::NONE).await;
-            return Err(if self.has_quorum(verdict.replied) { Errno::IO } else { Errno::NOTCONN });
+            return Err(match self.has_quorum(verdict.replied) {
+                true => Errno::IO,
+                false if verdict.lacks_space => Errno::NOSPC,
+                false => Errno::NOTCONN,
+            });
         }
         Ok(verdict)
     }
@@ -368,7 +372,8 @@ impl Replicate {
         missed: BrickSet,
     ) -> ChangelogVerdict {
         let values = self.changelog_delta(&[transaction.kind], dirty, 1, missed);
-        let mut all = ChangelogVerdict { replied: on, sources: on, blamed_by_all: self.all() };
+        let mut all =
+            ChangelogVerdict { replied: on, sources: on, lacks_space: false, blamed_by_all: self.all() };
         for (gfid, name) in &transaction.targets {
             let mut xdata = Dict::default();
             if self.has_granular_entry_heal && !name.is_empty() {
@@ -384,6 +389,7 @@ impl Replicate {
             );
             all = ChangelogVerdict {
                 replied: all.replied.intersection(one.replied),
+                lacks_space: all.lacks_space || one.lacks_space,
                 sources: all.sources.intersection(one.sources),
                 blamed_by_all: all.blamed_by_all.intersection(one.blamed_by_all),
             };
