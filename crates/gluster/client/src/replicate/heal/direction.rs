@@ -101,6 +101,10 @@ impl PendingMatrix {
 mod tests {
     use super::*;
 
+    fn matrix<const N: usize>(pending: [[i32; N]; N]) -> PendingMatrix {
+        PendingMatrix { pending: pending.map(Vec::from).into(), dirty: vec![0; N], unfilled: BrickSet::NONE }
+    }
+
     fn direction(by: [[i32; 3]; 3]) -> (BrickSet, BrickSet) {
         let blames = PendingMatrix {
             pending: by.iter().map(|row| row.to_vec()).collect(),
@@ -141,14 +145,7 @@ mod tests {
 
     #[test]
     fn self_blame_alone_is_an_unfinished_transaction() {
-        let of = |pending: [[i32; 2]; 2]| {
-            PendingMatrix {
-                pending: pending.map(Vec::from).into(),
-                dirty: vec![0; 2],
-                unfilled: BrickSet::NONE,
-            }
-            .direction(|_| false)
-        };
+        let of = |pending: [[i32; 2]; 2]| matrix(pending).direction(|_| false);
         let unfinished = of([[0, 0], [0, 32]]);
         assert_eq!(unfinished.sources, BrickSet::first(2));
         assert!(unfinished.witness[1] > unfinished.witness[0]);
@@ -159,15 +156,7 @@ mod tests {
 
     #[test]
     fn bricks_that_only_blame_each_other_are_rivals() {
-        let rivals = |pending: [[i32; 3]; 3]| {
-            PendingMatrix {
-                pending: pending.map(Vec::from).into(),
-                dirty: vec![0; 3],
-                unfilled: BrickSet::NONE,
-            }
-            .direction(|by| by.len() < 2)
-            .rivals
-        };
+        let rivals = |pending: [[i32; 3]; 3]| matrix(pending).direction(|by| by.len() < 2).rivals;
         assert_eq!(rivals([[0, 1, 0], [1, 0, 0], [0, 0, 0]]), BrickSet::first(2));
         assert_eq!(rivals([[0, 1, 0], [1, 0, 0], [1, 0, 0]]), BrickSet::NONE);
         assert_eq!(rivals([[0, 1, 1], [1, 0, 1], [1, 0, 0]]), BrickSet::NONE);
