@@ -104,7 +104,13 @@ impl Runner {
         for round in 0.. {
             let mut is_clean = true;
             for brick in 0..bricks {
-                let marked = self.world.lock().marked(brick);
+                let mut marked: Vec<Id> = self.world.lock().marked(brick);
+                if round >= ROUNDS_MAX && !marked.is_empty() {
+                    // A mount's background task may be in a transaction, which ends with its eager lock.
+                    self.wait(2 * S);
+                    let later: Vec<Id> = self.world.lock().marked(brick);
+                    marked.retain(|inode| later.contains(inode));
+                }
                 if !marked.is_empty() {
                     let world = self.world.lock();
                     if round >= ROUNDS_MAX {

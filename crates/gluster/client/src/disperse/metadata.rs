@@ -253,6 +253,12 @@ impl DisperseSet {
     pub(super) async fn reconcile(&self, transaction: &Transaction) -> Result<bool, Errno> {
         let copies: Vec<(usize, BrickCopy)> =
             self.copies(transaction, transaction.require(self.data_bricks())?).await;
+        // The inode's lock does not keep another client from unlinking it.
+        if copies.len() < self.data_bricks()
+            && self.survey(transaction.gfid()).await.absent().len() > self.redundancy()
+        {
+            return Err(Errno::STALE);
+        }
         let wanted: &BrickCopy = self.prevailing(&copies)?;
         if copies.iter().all(|(_, copy)| copy.0 == wanted.0) {
             return Ok(false);

@@ -40,6 +40,12 @@ impl DisperseSet {
         )
     }
 
+    /// Whether every brick is connected and has a good fragment of a file. Fails with ESTALE if none has the file.
+    pub async fn is_healed(&self, gfid: Gfid) -> Result<bool, Errno> {
+        let file: Health = self.survey(gfid).await;
+        if file.absent() == self.all() { Err(Errno::STALE) } else { Ok(file.good() == self.all()) }
+    }
+
     fn lookup_request(parent: Gfid, name: &[u8]) -> Request<'_> {
         Request::Lookup(Lookup { parent, name: name.into(), ..Lookup::default() })
     }

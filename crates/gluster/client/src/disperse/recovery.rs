@@ -8,14 +8,14 @@ use gluster_format::rpc::Caller;
 
 use super::DisperseSet;
 use super::answers::Answers;
-use super::fragment::{DATA, DIRTY, METADATA, SIZE, VERSION, counters};
+use super::fragment::{DATA, DIRTY, Fragment, METADATA, SIZE, VERSION, counters};
 use super::health::Health;
 use super::journal::{Extent, Journal};
 use super::read::Fetched;
 use super::repair::Verdict;
-use super::stripes;
 use super::target::Target;
 use super::transaction::{Change, Transaction, flushed};
+use super::{stripes, version};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 
@@ -87,8 +87,37 @@ impl DisperseSet {
         self.set_lengths(transaction, &target, &Caller::default(), size).await.map(drop)
     }
 
+    /// Copies the metadata to the sources that the latest version has left out, before they get that version.
+    async fn spread_latest_metadata(&self, transaction: &Transaction) -> Result<(), Errno> {
+        let (found, bricks): (&Health, usize) = (transaction.found(), self.numbers.len());
+        let latest: u64 = found.version()[METADATA];
+        let current: BrickSet = found.select(|it| it.version[METADATA] == latest);
+        let Some(members) = version::members(bricks, latest) else { return Ok(()) };
+        // The first step is not flushed, so a power cut may have undone it together with later changes.
+        let is_member = |(brick, it): &(usize, &Fragment)| {
+            members.contains(*brick)
+                && it.version[METADATA] != 0
+                && !version::is_of_empty_copy(bricks, it.version[METADATA], *brick)
+        };
+        let behind = found.fragments(found.sources(METADATA).difference(current));
+        let stale: BrickSet = behind.filter(|it| !is_member(it)).map(|(brick, _)| brick).collect();
+        if stale.is_empty() {
+            return Ok(());
+        }
+        let (_, wanted) = self.copies(transaction, current).await.pop().ok_or(Errno::NOTCONN)?;
+        for brick in stale.iter() {
+            let (_, (own, _)) =
+                self.copies(transaction, BrickSet::one(brick)).await.pop().ok_or(Errno::NOTCONN)?;
+            if own != wanted.0 {
+                self.copy_metadata(transaction, brick, &own, &wanted).await?;
+            }
+        }
+        Ok(())
+    }
+
     /// Gives the bricks that are behind the version and size of the others.
     async fn catch_up(&self, transaction: &Transaction) -> Result<(), Errno> {
+        Box::pin(self.spread_latest_metadata(transaction)).await?;
         let found: &Health = transaction.found();
         for (brick, fragment) in found.fragments(found.behind()) {
             let difference =

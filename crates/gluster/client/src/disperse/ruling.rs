@@ -80,6 +80,13 @@ impl DisperseSet {
             if has_good_holder && ruling.remnant.is_some()
                 || self.is_last_name(&inode, holders, (transaction.gfid(), name.to_vec()), gfid).await
             {
+                if ruling.remnant.is_none()
+                    && self.is_remnant(transaction, gfid, good.difference(holders)).await?
+                {
+                    ruling.remnant = Some(gfid);
+                    replacement.take_if(|it| it.gfid == gfid);
+                    continue;
+                }
                 return Ok(Ruling { remnant: ruling.remnant, ..Ruling::keep(attributes) });
             }
             match self.rule_on_rename(

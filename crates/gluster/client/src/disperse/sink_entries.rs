@@ -26,6 +26,10 @@ pub fn is_parked(name: &[u8]) -> bool {
     name.starts_with(ANONYMOUS_INODE_DIR_PREFIX.as_bytes())
 }
 
+fn parked_name(gfid: Gfid) -> Vec<u8> {
+    format!("{ANONYMOUS_INODE_DIR_PREFIX}{}", Uuid::from_bytes(gfid)).into_bytes()
+}
+
 /// A name in a locked directory, on one brick.
 pub struct SinkEntry<'a> {
     pub set: &'a DisperseSet,
@@ -58,6 +62,13 @@ impl SinkEntry<'_> {
         wanted: Option<&Iatt>,
         parked: &mut Vec<Gfid>,
     ) -> Result<(), Errno> {
+        if let (Ok(old), Some(new)) = (present, wanted)
+            && self.transaction.good().contains(self.brick)
+            && ![old, new].iter().any(|it| kind(it.mode) == DIRECTORY)
+            && !self.is_needed(old).await
+        {
+            return Box::pin(self.replace_atomically(new)).await;
+        }
         match present {
             Ok(attributes) => self.remove(attributes, parked).await?,
             Err(Errno::NODATA) => self.remove_without_gfid().await?,
@@ -66,6 +77,15 @@ impl SinkEntry<'_> {
         match wanted {
             Some(attributes) => self.create(attributes).await,
             None => Ok(()),
+        }
+    }
+
+    /// If the name were unused for a moment, an interruption would leave a good brick that votes for its absence.
+    async fn replace_atomically(&self, wanted: &Iatt) -> Result<(), Errno> {
+        let name: &[u8] = &parked_name(wanted.gfid);
+        match (SinkEntry { name, ..*self }).create(wanted).await {
+            Ok(()) | Err(Errno::EXIST) => self.rename((self.transaction.gfid(), name), self.name).await,
+            failed => failed,
         }
     }
 
@@ -82,7 +102,7 @@ impl SinkEntry<'_> {
     }
 
     async fn park(&self, entry: (Gfid, &[u8]), gfid: Gfid) -> Result<(), Errno> {
-        self.rename(entry, format!("{ANONYMOUS_INODE_DIR_PREFIX}{}", Uuid::from_bytes(gfid)).as_bytes()).await
+        self.rename(entry, &parked_name(gfid)).await
     }
 
     async fn unlink(&self, parent: Gfid, name: &[u8], is_directory: bool) -> Result<(), Errno> {

@@ -256,15 +256,19 @@ impl DisperseSet {
         dirty: [u64; 2],
         (old, new): ([u64; 2], [u64; 2]),
     ) -> Answers {
-        let (mut values, mut xdata): (Dict<'_>, Dict<'_>) = (Dict::default(), Dict::ABSENT);
-        values.push(DIRTY.as_bytes(), counters(&dirty));
-        if new != old {
-            values.push(VERSION.as_bytes(), counters(&[0, 1].map(|at| new[at].wrapping_sub(old[at]))));
-            // If a power cut undid the step, the stale bricks would look as good as these.
-            if members != self.all() || (0..2).any(|at| old[at] != 0 && old[at] != new[at]) {
-                xdata = flushed();
+        let values = |number: usize| {
+            let mut steps: [u64; 2] = [DATA, METADATA].map(|at| new[at].wrapping_sub(old[at]));
+            // A brick that is being healed misses changes of metadata, and must not reach a good brick's version.
+            if transaction.found.healing().iter().any(|brick| self.numbers[brick] == number) {
+                steps[METADATA] = 0;
             }
-        }
+            let version = (new != old).then(|| (VERSION.as_bytes(), counters(&steps)));
+            Dict::from_iter([(DIRTY.as_bytes(), counters(&dirty))].into_iter().chain(version))
+        };
+        // If a power cut undid the step, the stale bricks would look as good as these.
+        let needs_flush: bool =
+            new != old && (members != self.all() || (0..2).any(|at| old[at] != 0 && old[at] != new[at]));
+        let xdata: Dict<'_> = if needs_flush { flushed() } else { Dict::ABSENT };
         let unversioned: BrickSet = transaction.found.select(|it| !it.has_version).intersection(members);
         if old == [0; 2] && !unversioned.is_empty() {
             // An interrupted step is completed only from a stored version.
@@ -274,7 +278,7 @@ impl DisperseSet {
             self.send_own(transaction, unversioned, flush_version).await;
         }
         self.send_own(transaction, members, |target, number| {
-            target.add(number, values.clone(), xdata.clone())
+            target.add(number, values(number), xdata.clone())
         })
         .await
     }

@@ -250,7 +250,9 @@ impl Sharding {
                     self.volume.check_file_lock(&locked.lock)?;
                     let removed: Removed = self.remove_healed_shards(file, beyond).await?;
                     self.sync_removal(&removed).await?;
-                    if !removed.kept.is_empty() || !self.volume.has_had_all_bricks_since(epoch) {
+                    // Self-heal may yet choose the smaller size that some replica records.
+                    let is_final: bool = locked.base.geometry.agreed_size == locked.base.geometry.size;
+                    if !is_final || !removed.kept.is_empty() || !self.volume.has_had_all_bricks_since(epoch) {
                         return Ok(Outcome::Postponed);
                     }
                 }

@@ -33,16 +33,23 @@ impl BlockOperation for Measure {
 impl ShardedFile<'_> {
     pub async fn truncate(&self, caller: &Caller<'_>, size: u64) -> Result<Iatt, Errno> {
         range_at(size, 0)?;
-        let mut locked: SizeLock<'_> = self.lock().await?;
-        let done: Result<(), Errno> = self.resize(caller, &mut locked, size).await;
-        // Cutting the base file has changed its times, and the kernel caches the attributes that are returned.
-        if let Ok(base) = self.base().await {
-            locked.base = base;
+        loop {
+            let mut locked: SizeLock<'_> = self.lock().await?;
+            let at: usize = self.inode.subvolume();
+            let done: Result<(), Errno> = self.resize(caller, &mut locked, size).await;
+            // Cutting the base file has changed its times, and the kernel caches the attributes that are returned.
+            if let Ok(base) = self.base().await {
+                locked.base = base;
+            }
+            let attributes: Iatt = self.unlock(locked, done).await?;
+            if self.inode.subvolume() == at || attributes.size == size {
+                return Ok(attributes);
+            }
         }
-        self.unlock(locked, done).await
     }
 
     async fn resize(&self, caller: &Caller<'_>, locked: &mut SizeLock<'_>, size: u64) -> Result<(), Errno> {
+        let at: usize = self.inode.subvolume();
         self.state.delay(Delayed { blocks: 0, mtime: Some(self.now()) });
         if size > locked.base.geometry.size {
             self.cut_leftovers(caller, locked).await?;
@@ -62,7 +69,8 @@ impl ShardedFile<'_> {
             self.cut_block(caller, index, length).await?;
         }
         self.volume.check_file_lock(&locked.lock)?;
-        self.store_size(&mut locked.base, |_| size).await
+        // The size lock does not migrate with the file, so another client may have added shards since.
+        self.store_size(&mut locked.base, |old| if self.inode.subvolume() == at { size } else { old }).await
     }
 
     async fn cut_block(&self, caller: &Caller<'_>, index: u64, length: u64) -> Result<(), Errno> {

@@ -145,6 +145,9 @@ impl Volume {
 
     /// Whether every replica of a file is connected and good.
     pub(crate) async fn is_healed(&self, inode: &Inode) -> Result<bool, Errno> {
+        if let Some(set) = self.disperse_set(inode.subvolume()) {
+            return set.is_healed(inode.gfid).await;
+        }
         let subvolume: &Replicate = &self.subvolumes[inode.subvolume()];
         let readable: Readable = subvolume.readable(inode).await?;
         Ok(readable.data == subvolume.data_bricks() && readable.metadata.len() == subvolume.replica_count())

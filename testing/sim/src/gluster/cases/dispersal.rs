@@ -174,3 +174,21 @@ fn an_undone_rename_keeps_the_directory_that_it_had_replaced() {
 fn marking_a_short_fragment_does_not_tear_a_stripe_with_a_hole() {
     check(&dispersed(4, 2), "c0 Write a; sync; c0 Write a w0 w1; power b0; power b4; c1 Stat a; c1 Read a");
 }
+
+#[test]
+fn an_interrupted_heal_does_not_remove_the_target_of_a_rename() {
+    check(
+        &dispersed(2, 1),
+        "c0 Write a w0; cut b1; c0 Write b w0; on c0>b2 Rename: kill c0; c0 Rename a b; mend
+         c1 Stat a; within 8: kill c1; c1 Stat b",
+    );
+}
+
+#[test]
+fn a_brick_that_is_being_healed_does_not_become_a_source_of_metadata() {
+    check(
+        &dispersed(2, 1),
+        "c0 Write a w0; cut b1; c0 Write a w0; mend; on c2>b1 Truncate: kill c2; c2 heal b0; c0 Chmod a
+         within 3: kill c1; c1 Write a w0",
+    );
+}

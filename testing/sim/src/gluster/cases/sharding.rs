@@ -150,3 +150,11 @@ fn a_truncation_removes_a_shard_that_only_a_disconnected_brick_has() {
         "c0 Write a w0; on c0>b1 MkNod internal/#1.2: kill c0; c0 Write a w2; cut b1; c1 Write a t1; mend",
     );
 }
+
+#[test]
+fn an_interrupted_truncation_leaves_enough_fragments_of_a_shard() {
+    check(
+        &sharded(1, Replication::Dispersed(3, 2)),
+        "c0 Write a w0; cut b0; cut b4; c0 Write a w2; mend; c0 Read a; within 12: kill c0; c0 Write a t1",
+    );
+}
