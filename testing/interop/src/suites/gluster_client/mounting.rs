@@ -161,7 +161,9 @@ fn directories_healed(servers: Implementation) -> anyhow::Result<()> {
         done",
         changed.trim()
     );
-    (0..2).try_for_each(|server| pool.run(server, &check).map(drop))
+    // A lookup between the reconnects of the two replicas leaves the second to self-heal.
+    pool.wait_for(0, "gluster volume heal v")?;
+    (0..2).try_for_each(|server| pool.wait_for(server, &check))
 }
 
 /// A mount whose volume was deleted stays away from a new volume of the same name.

@@ -4,7 +4,8 @@
 //! `commands/NAME.txt` has one shell command per line. It runs on the first server, unless the line starts
 //! with `@1` for another server or `@web0` for the client. `#` starts a comment. Where Lockstep's output
 //! differs on purpose, the expected lines follow the command, each prefixed with `>`, and a comment above
-//! gives the reason. The prefix `10>` or `11>` limits such a line to one version of GlusterFS.
+//! gives the reason. The prefix `10>` or `11>` limits such a line to one version of GlusterFS. A command
+//! that starts with `10:` runs only beside that version.
 
 use std::collections::{HashMap, VecDeque};
 use std::fmt::Write;
@@ -191,6 +192,10 @@ fn without_common_lines(one: &str, other: &str) -> (String, String) {
 fn read(text: &str, version: u32) -> Vec<Line<'_>> {
     let mut lines: Vec<Line<'_>> = Vec::new();
     for line in text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
+        let line: &str = match line.strip_prefix("10: ") {
+            Some(_) if version != 10 => continue,
+            rest => rest.unwrap_or(line),
+        };
         let exception =
             line.split_once('>').filter(|(only, _)| only.bytes().all(|byte| byte.is_ascii_digit()));
         match (exception, lines.last_mut()) {

@@ -15,4 +15,9 @@ start_daemon
 await nudged is_healed
 without 2 'echo last | tee fine newest >/dev/null'
 await nudged is_healed
-bricks
+if [ $client = GlusterFs ] && glusterfs --version | grep '^glusterfs 11' >/dev/null; then
+    # Unlike 10.3, GlusterFS 11.1 leaves the arbiter another mtime.
+    bricks | sed '/^b2 new /s/mtime=b2/mtime=b0/'
+else
+    bricks
+fi
