@@ -113,7 +113,10 @@ fn the_only_current_copy_stays() {
     refuses(&lab, lossy, "--accept-data-loss");
     gluster(&lab, "a", &format!("--accept-data-loss {lossy}"));
     gluster(&lab, "a", "volume start v force");
-    refuses(&lab, "volume reset-brick v a:/bricks/3 start", "its files have no replica");
+    // A brick without replicas is no heal sink, so a reset leaves its files alone.
+    gluster(&lab, "a", "volume reset-brick v a:/bricks/3 start");
+    gluster(&lab, "a", "volume reset-brick v a:/bricks/3 a:/bricks/3 commit force");
+    assert_eq!(lab.inside("a", "cat /bricks/3/d/f"), "new\n");
 }
 
 /// Provokes a race: runs the `gluster` command `words`, which removes `brick`, and runs the shell command
