@@ -87,6 +87,8 @@ impl Volume {
             (source.gfid, RenameIntent { old: old.parent_and_name(), new: new.parent_and_name() });
         let rename = self.rename_at(caller, new.hashed, intent.old, intent.new, target);
         if !self.is_distributed() {
+            // The rename locks `target` against new entries. Another directory could be empty on only some replicas.
+            self.confirm_name(caller, new, target).await?;
             return rename.await;
         }
         if !self.subvolumes.iter().all(|subvolume| subvolume.is_connected()) {

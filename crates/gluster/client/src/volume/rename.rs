@@ -195,7 +195,7 @@ impl Volume {
         self.is_distributed() || expected != Expected::Anything
     }
 
-    async fn confirm_name(
+    pub(super) async fn confirm_name(
         &self,
         caller: &Caller<'_>,
         entry: &HashedEntry<'_>,
@@ -229,6 +229,11 @@ impl Volume {
         new: (Gfid, &[u8]),
         target: Option<&Inode>,
     ) -> Result<(), Errno> {
+        if self.dispersal.is_some() && target.is_some() {
+            // A power cut could otherwise leave the source and the target on too few bricks each.
+            let flushed = Box::pin(self.inode_on(at, old.0).sync_directory_on_each(old.0)).await;
+            flushed.into_iter().collect::<Result<(), Errno>>()?;
+        }
         let domain = &*self.subvolumes[at].name;
         let mut names = vec![old, new];
         names.extend(target.filter(|target| target.is_directory()).map(|target| (target.gfid, &[][..])));

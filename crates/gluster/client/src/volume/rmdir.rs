@@ -63,11 +63,12 @@ impl Volume {
         directory: &Inode,
         last: usize,
     ) -> Result<(), Errno> {
-        if !self.is_distributed() {
-            return Ok(());
-        }
+        // The removal locks `directory` against new entries, and no other that has taken its name.
         if !self.inode_on(last, directory.gfid).has_name(parent, name).await? {
             return Err(Errno::STALE);
+        }
+        if !self.is_distributed() {
+            return Ok(());
         }
         // Flush first: a power failure may bring back one copy after the name has been reused, and only an
         // empty copy can be discarded.
