@@ -102,6 +102,10 @@ impl Runner {
     /// lead to every inode that needs healing, and none may be in split-brain.
     fn heal_marked(&mut self, bricks: usize) {
         for round in 0.. {
+            if round == ROUNDS_MAX - 1 && self.shape.shard_bytes.is_some() {
+                // A half-deleted shard has no source, and is the mounts' to remove.
+                self.resume_deletions();
+            }
             let mut is_clean = true;
             for brick in 0..bricks {
                 let mut marked: Vec<Id> = self.world.lock().marked(brick);

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use gluster_client::Errno;
 use gluster_format::brick;
 
 use super::S;
@@ -112,6 +113,15 @@ impl World {
 }
 
 impl Runner {
+    /// Looks up a name, as a real mount does soon after its start, and waits for the deletions that this resumes.
+    pub fn resume_deletions(&mut self) {
+        let found: Result<(), Errno> = self.run_job(0, "resuming deletions", async |mount| {
+            mount.volume.lookup(&mount.caller, &mount.root().await?.inode, &[FILES[0] as u8]).await.map(drop)
+        });
+        self.world.lock().note(|| format!("== deletions resume: {found:?}"));
+        self.wait(4 * S);
+    }
+
     /// Mounts the volume again, which resumes every deletion, and checks that all shards then belong to a file.
     /// `bricks` is the number of bricks that the volume still has.
     pub fn check_no_shard_leaked(&mut self, bricks: usize) {
@@ -121,11 +131,7 @@ impl Runner {
             (0..bricks).for_each(|brick| self.crawl(brick, false));
         }
         self.mount_again();
-        let mounted = self.run_job(0, "mounting again", async |mount| {
-            mount.volume.lookup(&mount.caller, &mount.root().await?.inode, &[FILES[0] as u8]).await.map(drop)
-        });
-        self.world.lock().note(|| format!("== mounted again: {mounted:?}"));
-        self.wait(4 * S);
+        self.resume_deletions();
         let world = self.world.lock();
         // Markers and sizes are not flushed before the shards that they lead to.
         let leaked: Vec<_> = if world.had_power_cut { Vec::new() } else { world.leaked(bricks, shard_bytes) };

@@ -157,8 +157,10 @@ impl DisperseSet {
         });
         let agreed: BrickSet = groups(keys).first().map_or(BrickSet::NONE, |(_, bricks)| *bricks);
         if agreed.len() < self.data_bricks() {
-            let error: Errno = answers.error(self.data_bricks());
-            return if matches!(error, Errno::IO | Errno::NOTCONN) { Ok(None) } else { Err(error) };
+            return match answers.require(self.data_bricks()) {
+                Ok(_) | Err(Errno::IO | Errno::NOTCONN) => Ok(None),
+                Err(errno) => Err(errno),
+            };
         }
         let members = || agreed.iter().filter_map(|brick| Some((brick, fragments[brick].as_ref().ok()?)));
         // Upstream's client stores the size only when it releases its lock.

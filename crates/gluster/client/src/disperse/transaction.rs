@@ -238,6 +238,13 @@ impl DisperseSet {
             if new.members == old.members {
                 return Ok(members);
             }
+            if old.version == [0; 2] {
+                let lost: BrickSet = self.store_zero_version(transaction, members).await;
+                if !lost.is_empty() {
+                    transaction.drop_bricks(lost);
+                    continue;
+                }
+            }
             let answers: Answers =
                 self.send_mark(transaction, members, dirty, (old.version, new.version)).await;
             transaction.drop_bricks(members.difference(answers.succeeded()));
@@ -247,6 +254,18 @@ impl DisperseSet {
             let marks: &mut Marks = &mut locked(&transaction.marks);
             (marks.version, marks.members) = (new.version, new.members);
         }
+    }
+
+    /// Gives a version to the `members` that have none, because an interrupted step is completed only from a stored
+    /// version. Returns those that have disconnected, and that the step must therefore not name.
+    async fn store_zero_version(&self, transaction: &Transaction, members: BrickSet) -> BrickSet {
+        let unversioned: BrickSet = transaction.found.select(|it| !it.has_version).intersection(members);
+        if unversioned.is_empty() {
+            return BrickSet::NONE;
+        }
+        let zeros = |target: &Target, number| target.set_xattr(number, VERSION.as_bytes(), counters(&[0; 2]));
+        self.send_own(transaction, unversioned, zeros).await;
+        self.send_own(transaction, unversioned, flush_version).await.failed_with(Errno::NOTCONN)
     }
 
     async fn send_mark(
@@ -269,14 +288,7 @@ impl DisperseSet {
         let needs_flush: bool =
             new != old && (members != self.all() || (0..2).any(|at| old[at] != 0 && old[at] != new[at]));
         let xdata: Dict<'_> = if needs_flush { flushed() } else { Dict::ABSENT };
-        let unversioned: BrickSet = transaction.found.select(|it| !it.has_version).intersection(members);
-        if old == [0; 2] && !unversioned.is_empty() {
-            // An interrupted step is completed only from a stored version.
-            let zeros =
-                |target: &Target, number| target.set_xattr(number, VERSION.as_bytes(), counters(&old));
-            self.send_own(transaction, unversioned, zeros).await;
-            self.send_own(transaction, unversioned, flush_version).await;
-        }
+
         self.send_own(transaction, members, |target, number| {
             target.add(number, values(number), xdata.clone())
         })

@@ -192,3 +192,27 @@ fn a_brick_that_is_being_healed_does_not_become_a_source_of_metadata() {
          within 3: kill c1; c1 Write a w0",
     );
 }
+
+#[test]
+fn a_power_cut_after_a_rename_leaves_its_source_or_its_target() {
+    check(
+        &dispersed(3, 1),
+        "c0 Write a w0; sync; c0 Write b; c0 Rename b a; sync b0; sync b1; power b2; power b3; c1 Stat a",
+    );
+}
+
+#[test]
+fn the_first_version_step_names_only_bricks_with_a_version() {
+    check(
+        &Shape { rebalance: Some(Rebalance::AddBrick), subvolumes: 2, ..dispersed(3, 1) },
+        "c0 Write a; cut b6; on >b4 SetXattr #0 ec.version: kill b7; remount; c0 Write b; mend",
+    );
+}
+
+#[test]
+fn a_brick_without_the_directory_does_not_hide_a_half_marked_file() {
+    check(
+        &dispersed(2, 1),
+        "cut b1; c0 Mkdir d; c0 Write d/a; on c0>b0 FXattrOp: kill c0; c0 Write d/a w0; mend; c1 Stat d/a !",
+    );
+}

@@ -158,3 +158,11 @@ fn an_interrupted_truncation_leaves_enough_fragments_of_a_shard() {
         "c0 Write a w0; cut b0; cut b4; c0 Write a w2; mend; c0 Read a; within 12: kill c0; c0 Write a t1",
     );
 }
+
+#[test]
+fn a_handle_without_a_name_does_not_keep_a_parked_file() {
+    check(
+        &sharded(1, Replication::TwoAuto),
+        "c0 Write a w1; cut b1; c0 Write b; on c0>b0 Unlink #0/a: kill b0; c0 Unlink a; mend",
+    );
+}

@@ -165,9 +165,10 @@ impl Replicate {
             let is_directory = kind(own.attributes.mode) == DIRECTORY;
             let named = self.lookup_copies(Loc::Name(anonymous_dir.gfid, &name)).await;
             // An inode can go if every brick that has it has parked it, or if it has another name on this
-            // brick.
-            let is_nowhere_else =
-                lookups.iter().zip(&named).all(|(inode, name)| inode.is_err() || name.is_ok());
+            // brick. An interrupted unlink leaves a file with only its gfid handle.
+            let is_nowhere_else: bool = lookups.iter().zip(&named).all(|(inode, name)| {
+                name.is_ok() || !inode.as_ref().is_ok_and(|it| is_directory || it.attributes.nlink > 0)
+            });
             let is_named = !is_directory && own.attributes.nlink > 1;
             // Several bricks parked it, each in favour of another's name, so it may never have been
             // deleted by an application.
