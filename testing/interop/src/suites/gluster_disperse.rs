@@ -16,7 +16,7 @@ use crate::subprocess::Finished;
 use Implementation::{GlusterFs, Lockstep};
 
 /// The time limit for one script, generous enough for a busy machine.
-const SCRIPT_TIMEOUT: Duration = Duration::from_secs(600);
+const SCRIPT_TIMEOUT: Duration = Duration::from_secs(1800);
 
 /// Builds two scenarios for each script and geometry: on our servers, and on GlusterFS's.
 macro_rules! stories {

@@ -16,7 +16,18 @@ for maker in ours theirs; do
     sleep 2
     start_healer $maker
     version() { getfattr --absolute-names --only-values -n trusted.ec.version /srv/b$1/records | od -An -N8 -tx8; }
-    has_caught_up() { [ "$(version 0)" = "$(version 1)" ] || { [ $maker != $servers ] || volume heal v; false; }; }
+    # GlusterFS's healer unlocks the file between data and metadata. A write in that gap takes another crawl.
+    crawl_again() {
+        if [ $maker = $servers ]; then
+            volume heal v
+        elif [ $maker = theirs ] && [ $SECONDS -ge $((crawled + 4)) ]; then
+            stop_healer
+            start_healer theirs
+            crawled=$SECONDS
+        fi
+    }
+    has_caught_up() { [ "$(version 0)" = "$(version 1)" ] || { crawl_again; false; }; }
+    crawled=$SECONDS
     await has_caught_up
     touch /mnt/log{0,1}.stop
     for writer in $writers; do wait $writer; done

@@ -128,15 +128,16 @@ prepare_for() { # HEALER CLIENT
     if [ $1 = theirs ]; then find /mnt/$2 /mnt/model -type p -delete; fi
 }
 
+# A healer that kept the script's output open would hide the end of a failed script.
 start_healer() { # HEALER
     if [ $1 = $servers ]; then
         volume heal v enable
     elif [ $1 = ours ]; then
-        "$lockstep" glustershd -f /var/lib/glusterd/vols/v/trusted-v.tcp-fuse.vol -l /var/log/glusterfs/healer.log &
+        "$lockstep" glustershd -f /var/lib/glusterd/vols/v/trusted-v.tcp-fuse.vol -l /var/log/glusterfs/healer.log &>/dev/null &
         healer=$!
     else
         sed 's/option self-heal-daemon .*/option self-heal-daemon on/' /var/lib/glusterd/vols/v/v-shd.vol >/mnt/healer.vol
-        glusterfs -N -f /mnt/healer.vol -l /var/log/glusterfs/healer.log --process-name glustershd --client-pid=-6 &
+        glusterfs -N -f /mnt/healer.vol -l /var/log/glusterfs/healer.log --process-name glustershd --client-pid=-6 &>/dev/null &
         healer=$!
     fi
 }

@@ -89,12 +89,12 @@ def virtual_xattrs():
     assert sorted(os.listdir(real / 'dir')) == names
 
 def local_bricks():
-    bricks, place = [Path('/srv/local0'), Path('/srv/local1')], Path('/mnt/local')
+    bricks, place = [Path('/mnt/brick0'), Path('/mnt/brick1')], Path('/mnt/local')
     chain = 'volume p{0} type storage/posix option directory {1} end-volume volume l{0} type features/locks subvolumes p{0} end-volume\n'
     text = ''.join(chain.format(*pair) for pair in enumerate(bricks)) + 'volume r type cluster/replicate subvolumes l0 l1 end-volume\n'
     Path('/run/local.vol').write_text(text)
     place.mkdir()
-    assert '/srv/local0' in refused(f'mount -t glusterfs /run/local.vol {place}')[1]
+    assert '/mnt/brick0' in refused(f'mount -t glusterfs /run/local.vol {place}')[1]
     for brick in bricks: brick.mkdir(parents=True)
     sh(f'mount -t glusterfs /run/local.vol {place}')
     (place / 'file').write_text('contents')
