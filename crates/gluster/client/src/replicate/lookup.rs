@@ -344,6 +344,9 @@ impl Replicate {
         let mut readable = Readable::new(data, unblamed(TransactionType::Metadata), epoch);
         self.apply_heal_policy(gfid, mode, present, &mut readable);
         let choice = readable.is_split_brain().then(|| self.split_brain_choice(&gfid)).flatten();
+        // A file without good data is unreadable, but its good metadata still has the size of a sharded file.
+        let good_metadata: BrickSet =
+            if choice.is_some() { BrickSet::NONE } else { unblamed(TransactionType::Metadata) };
         let best = |counter, first: BrickSet, second: BrickSet| {
             let is_convicted = |at| {
                 first.is_empty()
@@ -357,7 +360,7 @@ impl Replicate {
         // One brick may have the good data and another the good metadata.
         let (contents, reply) = (
             best(TransactionType::Data, readable.data, readable.metadata),
-            best(TransactionType::Metadata, readable.metadata, readable.data),
+            best(TransactionType::Metadata, good_metadata, readable.data),
         );
         let Iatt { mode, uid, gid, .. } = reply.body.pre;
         // A read updates the atime only on the brick that serves it.
@@ -369,7 +372,7 @@ impl Replicate {
         let bytes = |key: &str| reply.xdata.get(key).and_then(Value::as_bytes);
         let mut requested: RequestedXattrs = RequestedXattrs::default();
         if !self.requested_xattrs.is_empty() && kind(mode) == FILE {
-            let is_source = |at: usize, other| readable.metadata.contains(at) || std::ptr::eq(other, reply);
+            let is_source = |at: usize, other| good_metadata.contains(at) || std::ptr::eq(other, reply);
             let sources: BrickSet =
                 replies.iter().filter(|(at, other)| is_source(*at, other)).map(|(at, _)| *at).collect();
             // A replica that fewer bricks blame is a source again while those are down.

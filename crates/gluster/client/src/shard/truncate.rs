@@ -59,6 +59,26 @@ impl ShardedFile<'_> {
                 return Ok(());
             }
         }
+        // The size lock does not migrate with the file, so another client may have added shards since.
+        let has_stayed = || self.inode.subvolume() == at;
+        let seen: u64 = locked.base.geometry.size;
+        self.discard_beyond(caller, locked, size).await?;
+        self.store_size(&mut locked.base, |old| if has_stayed() && old <= seen { size } else { old }).await?;
+        if has_stayed() && locked.base.geometry.size > seen {
+            // A replica that has just reconnected records a larger size, which leads to more shards.
+            Box::pin(self.discard_beyond(caller, locked, size)).await?;
+            self.store_size(&mut locked.base, |old| if has_stayed() { size } else { old }).await?;
+        }
+        Ok(())
+    }
+
+    /// Removes the data between `size` and the end of the file.
+    async fn discard_beyond(
+        &self,
+        caller: &Caller<'_>,
+        locked: &SizeLock<'_>,
+        size: u64,
+    ) -> Result<(), Errno> {
         let old: Geometry = locked.base.geometry;
         let beyond: Range<u64> = size.div_ceil(old.block_size).max(1)..old.shards().end;
         if !beyond.is_empty() {
@@ -68,9 +88,7 @@ impl ShardedFile<'_> {
         if index == 0 || length > 0 {
             self.cut_block(caller, index, length).await?;
         }
-        self.volume.check_file_lock(&locked.lock)?;
-        // The size lock does not migrate with the file, so another client may have added shards since.
-        self.store_size(&mut locked.base, |old| if self.inode.subvolume() == at { size } else { old }).await
+        self.volume.check_file_lock(&locked.lock)
     }
 
     async fn cut_block(&self, caller: &Caller<'_>, index: u64, length: u64) -> Result<(), Errno> {
@@ -110,17 +128,24 @@ impl ShardedFile<'_> {
         caller: &Caller<'_>,
         locked: &mut SizeLock<'_>,
     ) -> Result<(), Errno> {
-        let Geometry { size, block_size, .. } = locked.base.geometry;
-        let (index, length): (u64, u64) = (size / block_size, size % block_size);
-        let longest: u64 = match index {
-            0 => locked.base.inspection.longest,
-            _ => self.on_block(caller, index, &Measure).await?.map_or(0, |(_, longest)| longest),
-        };
-        if longest > length {
-            self.count_cut(locked).await?;
-            self.volume.check_file_lock(&locked.lock)?;
-            self.cut_block(caller, index, length).await?;
+        loop {
+            let Geometry { size, block_size, .. } = locked.base.geometry;
+            let (index, length): (u64, u64) = (size / block_size, size % block_size);
+            let longest: u64 = match index {
+                0 => locked.base.inspection.longest,
+                _ => self.on_block(caller, index, &Measure).await?.map_or(0, |(_, longest)| longest),
+            };
+            if longest > length {
+                self.count_cut(locked).await?;
+                // Counting reads the size again. It differs if a replica has returned, or if the file has migrated
+                // away from another client's size lock.
+                if locked.base.geometry.size != size {
+                    continue;
+                }
+                self.volume.check_file_lock(&locked.lock)?;
+                self.cut_block(caller, index, length).await?;
+            }
+            return self.volume.check_file_lock(&locked.lock);
         }
-        self.volume.check_file_lock(&locked.lock)
     }
 }

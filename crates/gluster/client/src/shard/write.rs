@@ -128,14 +128,15 @@ impl ShardedFile<'_> {
         Ok(least)
     }
 
-    /// Fills a range and raises the size to its end.
+    /// Fills a range and raises the size to its end. Returns false if that must be repeated under a new lock: the
+    /// size lock does not migrate with the file, so another client can take the new bytes for leftovers.
     async fn extend(
         &self,
         caller: &Caller<'_>,
         locked: &mut SizeLock<'_>,
         range: &Range<u64>,
         contents: Contents<'_>,
-    ) -> Result<(), Errno> {
+    ) -> Result<bool, Errno> {
         let block_size: u64 = self.hint.block_size;
         if locked.base.geometry.size == 0 {
             // Upstream creates the directory at the first write. A write that needs it reports any error.
@@ -146,6 +147,7 @@ impl ShardedFile<'_> {
         if range.start > size || range.end > size && matches!(contents, Contents::Space(_)) {
             Box::pin(self.cut_leftovers(caller, locked)).await?;
         }
+        let cuts: u64 = locked.base.geometry.cuts;
         if let Contents::Space(_) = contents {
             self.grow(locked, (range.end - 1) / block_size * block_size).await?;
             self.fill(caller, range, |piece| BlockChange::creating(contents.of(piece))).await?;
@@ -153,11 +155,31 @@ impl ShardedFile<'_> {
             // In order, so that the size never covers bytes that are still to be written.
             for piece in pieces(range.clone(), block_size) {
                 self.grow(locked, piece.index * block_size).await?;
+                self.volume.check_file_lock(&locked.lock)?;
                 self.change_block(caller, piece.index, BlockChange::creating(contents.of(piece))).await?;
             }
         }
         self.grow(locked, range.end).await?;
-        self.volume.check_file_lock(&locked.lock)
+        self.volume.check_file_lock(&locked.lock)?;
+        Ok(locked.base.geometry.cuts == cuts)
+    }
+
+    /// Fills a range, raises the size to its end, and releases the size lock.
+    async fn extend_and_unlock<'l>(
+        &'l self,
+        caller: &Caller<'_>,
+        mut locked: SizeLock<'l>,
+        range: &Range<u64>,
+        contents: Contents<'_>,
+    ) -> Result<Iatt, Errno> {
+        loop {
+            let is_intact: Result<bool, Errno> = self.extend(caller, &mut locked, range, contents).await;
+            let attributes: Iatt = self.unlock(locked, is_intact.map(drop)).await?;
+            if is_intact? {
+                return Ok(attributes);
+            }
+            locked = self.lock().await?;
+        }
     }
 
     /// Fills a range that is not empty. Within the existing shards this takes no lock on the base file.
@@ -186,22 +208,21 @@ impl ShardedFile<'_> {
             }
         }
         let finish = async {
-            let mut locked: SizeLock<'_> = self.lock().await?;
-            let is_done: bool = is_filled && range.end <= locked.base.geometry.agreed_size;
-            let done =
-                if is_done { Ok(()) } else { self.extend(caller, &mut locked, &range, contents).await };
-            self.unlock(locked, done).await
+            let locked: SizeLock<'_> = self.lock().await?;
+            if is_filled && range.end <= locked.base.geometry.agreed_size {
+                return self.unlock(locked, Ok(())).await;
+            }
+            self.extend_and_unlock(caller, locked, &range, contents).await
         };
         Box::pin(finish).await
     }
 
     async fn append(&self, caller: &Caller<'_>, bytes: &[u8]) -> Result<Iatt, Errno> {
-        let mut locked: SizeLock<'_> = self.lock().await?;
-        let done: Result<(), Errno> = match range_at(locked.base.geometry.size, bytes.len() as u64) {
-            Ok(range) => self.extend(caller, &mut locked, &range, Contents::Bytes(bytes)).await,
-            Err(errno) => Err(errno),
-        };
-        self.unlock(locked, done).await
+        let locked: SizeLock<'_> = self.lock().await?;
+        match range_at(locked.base.geometry.size, bytes.len() as u64) {
+            Ok(range) => self.extend_and_unlock(caller, locked, &range, Contents::Bytes(bytes)).await,
+            Err(errno) => self.unlock(locked, Err(errno)).await,
+        }
     }
 
     pub async fn write(&self, caller: &Caller<'_>, offset: u64, bytes: &[u8]) -> Result<Iatt, Errno> {

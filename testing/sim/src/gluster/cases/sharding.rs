@@ -166,3 +166,12 @@ fn a_handle_without_a_name_does_not_keep_a_parked_file() {
         "c0 Write a w1; cut b1; c0 Write b; on c0>b0 Unlink #0/a: kill b0; c0 Unlink a; mend",
     );
 }
+
+#[test]
+fn the_size_comes_from_good_metadata_while_no_brick_has_good_data() {
+    check(
+        &sharded(1, Replication::Three),
+        "c0 Write a w0; cut b2; c0 Write a w0; mend; cut b0; c0 Write a w0 w1; mend
+         c1 Write a p w2 &; until c1>b1 Open &; on c1>b1 Lookup #1: kill b1",
+    );
+}
