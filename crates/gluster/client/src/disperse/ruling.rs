@@ -101,6 +101,7 @@ impl DisperseSet {
             }
         }
         // The rename's target is left on too few bricks, so undoing the rename would leave the name unused.
+        has_victim |= ruling.remnant.is_some();
         ruling.winner = ruling.winner.or_else(|| replacement.filter(|_| has_victim).cloned());
         Ok(ruling)
     }
@@ -114,7 +115,11 @@ impl DisperseSet {
         lacking: BrickSet,
     ) -> Result<bool, Errno> {
         let is_cut_short = |file: &Health| {
-            file.is_file() && file.sources(DATA).is_empty() && !file.absent().intersection(lacking).is_empty()
+            // An unlinked fragment lasts only as long as it is open.
+            let unlinked: BrickSet = file.present().difference(file.named());
+            file.is_file()
+                && file.sources(DATA).difference(unlinked).len() < self.data_bricks()
+                && !file.absent().union(unlinked).intersection(lacking).is_empty()
         };
         if lacking.is_empty() || !directory.found().is_dirty(DATA) || !is_cut_short(&self.survey(gfid).await)
         {

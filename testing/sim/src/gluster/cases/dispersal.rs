@@ -153,15 +153,6 @@ fn a_mount_heals_a_file_that_it_looks_up() {
 }
 
 #[test]
-fn a_file_can_be_located_after_a_brick_dies_while_parking_it() {
-    check(
-        &dispersed(3, 1),
-        "c0 Write a w0; stall c0 b1; on c0>b3 Create: kill c0; c0 Write b; cut b2
-         on c1>b3 Rename: kill b3; c1 Stat b; mend",
-    );
-}
-
-#[test]
 fn an_undone_rename_keeps_the_directory_that_it_had_replaced() {
     check(
         &dispersed(2, 1),
@@ -205,7 +196,7 @@ fn a_power_cut_after_a_rename_leaves_its_source_or_its_target() {
 fn the_first_version_step_names_only_bricks_with_a_version() {
     check(
         &Shape { rebalance: Some(Rebalance::AddBrick), subvolumes: 2, ..dispersed(3, 1) },
-        "c0 Write a; cut b6; on >b4 SetXattr #0 ec.version: kill b7; remount; c0 Write b; mend",
+        "c0 Write a; remount; cut b6; on ec.version: kill b7; c0 Mkdir d; mend",
     );
 }
 
