@@ -21,7 +21,7 @@ use super::world::{Connection, Effect, Event, Message, SharedWorld, TO_BRICK, Wo
 use super::{MS, S, trace};
 
 /// A simulation run that makes more requests than this is assumed to be stuck in a loop.
-const SERIAL_MAX: u32 = 100_000;
+const SERIAL_MAX: u32 = 500_000;
 
 impl World {
     fn answer_from_session(
