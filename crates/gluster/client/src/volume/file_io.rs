@@ -136,7 +136,15 @@ impl Volume {
             };
             Ok(((Fds::new(at, fds), connected), None))
         };
-        let (fds, connected) = self.on_cached_subvolume(&inode, open).await?;
+        let (fds, connected) = match self.on_cached_subvolume(&inode, open).await {
+            // Upstream's brick opens no unlinked file, but serves anonymous descriptors while it is open.
+            Err(errno @ (Errno::NOENT | Errno::STALE)) if flags & (O_ACCMODE | O_TRUNC) == 0 => {
+                let at: usize = inode.unlinked_fds().ok_or(errno)?.subvolume;
+                let fds: Vec<i64> = vec![ANONYMOUS_FD; self.subvolumes[at].replica_count()];
+                (Fds::new(at, fds), self.subvolumes[at].snapshot_connections())
+            }
+            opened => opened?,
+        };
         Ok(Handle::new(inode, flags, fds, connected))
     }
 
