@@ -10,6 +10,7 @@ use crate::lockstep;
 use crate::scenario::{Need, Scenario};
 use crate::suites::gluster_servers::Implementation::{self, GlusterFs, Lockstep};
 use crate::suites::gluster_servers::cases::{self, Volumes};
+use crate::suites::gluster_servers::version;
 use crate::suites::gluster_servers::volume::{Setup, Volume};
 use crate::suites::gluster_servers::{GlusterContext, Pool};
 
@@ -70,7 +71,7 @@ const LARGER_FILES: [(&str, &str); 2] = [
     ("os.pwrite(f, b'x', 1 << 62) File too large", "os.pwrite(f, b'x', 1 << 62) 1"),
 ];
 
-/// In `sparse`, du(1) counts the block in which ext4 keeps a shard's xattrs.
+/// In `sparse`, du(1) counts the block in which ext4 keeps a shard's xattrs on GlusterFS 11's bricks.
 const XATTR_BLOCK: (&str, &str) = ("equal\n12\n", "equal\n16\n");
 
 /// Compares a sharded volume with GlusterFS's unsharded one, because sharding must not show. GlusterFS's sharded
@@ -82,7 +83,7 @@ fn posix_cases(servers: Implementation) -> anyhow::Result<()> {
         Volume::start_with(&[GlusterFs; 2], Setup { is_bare: true, ..Setup::default() })?,
     );
     let mut differences: Vec<(&str, &str)> = LARGER_FILES.to_vec();
-    differences.extend((servers == GlusterFs).then_some(XATTR_BLOCK));
+    differences.extend((servers == GlusterFs && version::major()? >= 11).then_some(XATTR_BLOCK));
     let compare = |(name, script): &(&str, &str)| {
         volumes.compare_with(name, script, &differences).context(name.to_string()).err()
     };
