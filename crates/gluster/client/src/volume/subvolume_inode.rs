@@ -16,7 +16,6 @@ use super::Volume;
 use super::attributes::SetAttributes;
 use super::entry_ops::{INTERNAL_FOP_KEY, LINK_MODE, gfid_xdata};
 use super::quota::LIMITS;
-use super::xattrs::is_internal;
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::inode::FILE;
@@ -198,7 +197,7 @@ impl<'a> SubvolumeInode<'a> {
         let answer = self.call(member, &[], request).await?.into_best(member)?;
         let mut xattrs = to_xattrs(&answer.decode::<Reply<'_, Values<'_>>>()?.0.body.values);
         xattrs.retain(|key, _| {
-            !is_internal(key)
+            !self.volume.is_internal_xattr(key)
                 || key == brick::MDATA.as_bytes()
                 || key == SELINUX_LABEL.as_bytes()
                 || LIMITS.iter().any(|limit| key == limit.as_bytes())
@@ -215,7 +214,9 @@ impl<'a> SubvolumeInode<'a> {
         }
         for member in current.iter() {
             let present = self.xattrs_on(member).await?;
-            for key in present.keys().filter(|key| !wanted.contains_key(*key) && !is_internal(key)) {
+            for key in
+                present.keys().filter(|key| !wanted.contains_key(*key) && !self.volume.is_internal_xattr(key))
+            {
                 self.remove_xattrs(&[key]).await?;
             }
             for (key, value) in wanted.iter().filter(|(key, value)| present.get(*key) != Some(value)) {

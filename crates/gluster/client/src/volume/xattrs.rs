@@ -15,16 +15,17 @@ use super::subvolume_inode::optional;
 use super::{CTIME, Volume};
 use crate::Errno;
 use crate::inode::Inode;
-use crate::replicate::{HeldLocks, Replies, TransactionType};
+use crate::replicate::{DIRTY, HeldLocks, Replies, TransactionType};
 use crate::transport::RawReply;
 
 pub(super) const ACCESS_ACL: &[u8] = b"system.posix_acl_access";
 
 const GLUSTERFS_PREFIX: &str = "trusted.glusterfs.";
+const AFR_PREFIX: &str = "trusted.afr.";
 
 /// Prefixes of GlusterFS's internal xattrs, which applications can neither see nor set.
 const INTERNAL_PREFIXES: [&str; 5] =
-    [GLUSTERFS_PREFIX, "trusted.afr.", "trusted.gfid", "trusted.pgfid.", "trusted.ec."];
+    [GLUSTERFS_PREFIX, AFR_PREFIX, "trusted.gfid", "trusted.pgfid.", "trusted.ec."];
 
 /// The prefix of the signatures that upstream's bricks keep for bitrot detection.
 const BITROT_PREFIX: &[u8] = b"trusted.bit-rot.";
@@ -53,6 +54,15 @@ impl XattrChange<'_> {
 }
 
 impl Volume {
+    pub(super) fn is_internal_xattr(&self, name: &[u8]) -> bool {
+        // A dispersed volume has no changelogs, but its bricks would index a dirty mark.
+        let is_unused: bool =
+            self.dispersal.is_some() && name.starts_with(AFR_PREFIX.as_bytes()) && name != DIRTY.as_bytes();
+        INTERNAL_PREFIXES.iter().any(|own| name.starts_with(own.as_bytes()))
+            && name != FENCED.as_bytes()
+            && !is_unused
+    }
+
     /// Reads the xattr `name`, or all visible xattrs if `name` is empty, as pairs of name and value.
     ///
     /// # Errors
@@ -66,7 +76,7 @@ impl Volume {
         if let Some(value) = Box::pin(self.location_xattr(inode, name)).await? {
             return Ok(vec![(name.to_vec(), value)]);
         }
-        if is_internal(name) {
+        if self.is_internal_xattr(name) {
             return Err(Errno::NODATA);
         }
         if let Some(value) = self.replica_xattr(inode, name).await? {
@@ -85,7 +95,7 @@ impl Volume {
         };
         let answer: RawReply = self.on_cached_subvolume(inode, ask).await?.ok_or(Errno::NODATA)?;
         let values = answer.decode::<Reply<'_, Values<'_>>>()?.0.body.values;
-        let visible = values.pairs.iter().filter(|(key, _)| !is_internal(key));
+        let visible = values.pairs.iter().filter(|(key, _)| !self.is_internal_xattr(key));
         Ok(visible.filter_map(|(key, value)| Some((key.to_vec(), value.as_bytes()?.to_vec()))).collect())
     }
 
@@ -176,7 +186,7 @@ impl Volume {
         }
         let is_of_distribution = name.starts_with(GLUSTERFS_PREFIX.as_bytes());
         if name.starts_with(BITROT_PREFIX)
-            || is_internal(name) && (self.is_distributed() || !is_of_distribution)
+            || self.is_internal_xattr(name) && (self.is_distributed() || !is_of_distribution)
         {
             return Err(Errno::PERM);
         }
@@ -276,8 +286,4 @@ impl Volume {
             done => Ok(attributes_in(&done?)),
         }
     }
-}
-
-pub(super) fn is_internal(name: &[u8]) -> bool {
-    INTERNAL_PREFIXES.iter().any(|own| name.starts_with(own.as_bytes())) && name != FENCED.as_bytes()
 }
