@@ -72,9 +72,12 @@ impl<'a> Attempts<'a> {
             Err(why) => (EventState::Failed, None, why.to_string()),
         };
         let is_fenced: bool = result.is_ok() && order.action != Action::On;
+        if is_fenced {
+            // Publishing restores the quorum, and the events must show the cause first.
+            node.report_fenced(&order.target);
+        }
         let told: Vec<PendingReply> = node.publish(event, is_fenced.then_some(victim));
         if is_fenced {
-            node.report_fenced(&order.target);
             // A member that has not heard the result would take over as soon as this node gives up its claim.
             told.into_iter()
                 .filter(|reply| !reply.is_from(victim.node))
