@@ -30,9 +30,11 @@ impl Contents {
     /// `fragment_bytes` is the length that belongs to the file's size.
     pub fn new(found: &Health, fragment_bytes: u64) -> Self {
         let mut sources = found.fragments(found.sources(DATA));
+        let mut journal: Journal = found.journal().cloned().unwrap_or_default();
+        journal.remove_torn(&found.beyond_end());
         Self {
             size: found.size(),
-            journal: found.journal().cloned().unwrap_or_default(),
+            journal,
             is_journal_stored: found.journal().is_some(),
             has_loose_tail: found.is_file() && found.is_dirty(DATA),
             has_long_fragment: found.is_file() && sources.any(|(_, it)| it.attributes.size > fragment_bytes),

@@ -209,6 +209,7 @@ impl DisperseSet {
                     found.fragments(BrickSet::one(brick)).next().map_or([0; 2], |(_, it)| it.dirty);
                 [DATA, METADATA].map(|counter| dirty[brick][counter].min(now[counter]).wrapping_neg())
             };
+            transaction.note_healed();
             self.add_dirty(gfid, self.all(), subtracted).await.require(self.numbers.len())?;
         }
         Ok(if was_in_order { Outcome::Skipped } else { Outcome::Healed { copied_bytes } })

@@ -95,11 +95,23 @@ impl Health {
         Some((ranks[0].1, latest.map(|(brick, _)| brick).collect()))
     }
 
-    /// The bricks with the highest metadata version, however few they are.
-    pub fn latest_in_metadata(&self) -> BrickSet {
-        let version = |it: &Fragment| it.damage.is_none().then_some(it.version[METADATA]);
-        let highest: Option<u64> = self.fragments(self.present()).filter_map(|(_, it)| version(it)).max();
-        self.select(|it| version(it) == highest)
+    /// The bricks with the latest metadata, however few they are. Fails with ENOTCONN if two steps of one generation
+    /// compete, and only an unreachable brick can tell which was completed.
+    pub fn latest_in_metadata(&self) -> Result<BrickSet, Errno> {
+        let (bricks, sources): (usize, BrickSet) = (self.fragments.len(), self.sources[METADATA]);
+        let candidates: BrickSet =
+            if sources.is_empty() { self.select(|it| it.damage.is_none()) } else { sources };
+        let versions = || self.fragments(candidates).map(|(_, it)| it.version[METADATA]);
+        let Some(highest) = versions().max() else { return Ok(self.present()) };
+        let is_rival = |other: u64| {
+            other != highest
+                && version::members(bricks, other).is_some()
+                && version::generation(bricks, other) == version::generation(bricks, highest)
+        };
+        if !self.unreachable().is_empty() && versions().any(is_rival) {
+            return Err(Errno::NOTCONN);
+        }
+        Ok(self.select(|it| it.version[METADATA] == highest).intersection(candidates))
     }
 
     /// The size that the fragment with the highest data version records, unless that is zero.
@@ -228,6 +240,11 @@ impl Health {
         &self.unbacked
     }
 
+    /// The stripes after the end of the file. An interrupted truncation leaves them recorded as torn.
+    pub const fn beyond_end(&self) -> Range<u64> {
+        self.unbacked.end..u64::MAX
+    }
+
     /// The inode's file type.
     pub fn kind(&self) -> u32 {
         let kinds =
@@ -266,7 +283,9 @@ impl Health {
     pub fn needs_recovery(&self) -> bool {
         !self.behind().is_empty()
             || !self.unbacked.is_empty()
-            || self.journal().is_some_and(|journal| !journal.extents().is_empty())
+            || self
+                .journal()
+                .is_some_and(|journal| !journal.extents().is_empty() || journal.is_torn(&self.beyond_end()))
     }
 
     /// Each brick's state, for the log.
@@ -345,6 +364,18 @@ mod tests {
         );
         assert_eq!(lengths(1, [3, 1, 2]), (2048, vec![0, 2]));
         assert_eq!(verdict([file(1, 3000, 3, 1), file(1, 3000, 1, 1), Err(Errno::NOTCONN)]), (0, vec![]));
+    }
+
+    #[test]
+    fn an_abandoned_step_does_not_have_the_latest_metadata() {
+        let stepped_with = |other| {
+            let version = [0, version::next(3, 0, BrickSet::one(0).with(other))];
+            file(0, 0, 0, 0).map(|it| Fragment { version, ..it })
+        };
+        let latest =
+            |first| Health::new(vec![first, stepped_with(1), stepped_with(2)], 2).latest_in_metadata();
+        assert_eq!(latest(stepped_with(1)), Ok(BrickSet::first(2)));
+        assert_eq!(latest(Err(Errno::NOTCONN)), Err(Errno::NOTCONN));
     }
 
     #[test]

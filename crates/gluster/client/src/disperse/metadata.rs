@@ -102,7 +102,7 @@ impl DisperseSet {
                 return Err(Errno::NOTCONN);
             }
             if !is_intact {
-                let latest: BrickSet = transaction.found().latest_in_metadata();
+                let latest: BrickSet = transaction.found().latest_in_metadata()?;
                 let current = groups.iter().map(|group| group.intersection(latest)).find(|it| !it.is_empty());
                 let size: Option<u64> = match transaction.found().sources(DATA).is_empty() {
                     true => transaction.found().latest_size(),

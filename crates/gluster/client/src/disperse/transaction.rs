@@ -68,6 +68,8 @@ struct Marks {
     members: [Option<BrickSet>; 2],
     /// A change has an unknown outcome. The dirty mark stays, and the next transaction recovers.
     is_broken: bool,
+    /// A healer has subtracted the dirty counts that this transaction found.
+    is_healed: bool,
 }
 
 impl Transaction {
@@ -137,6 +139,10 @@ impl Transaction {
 
     pub fn is_broken(&self) -> bool {
         locked(&self.marks).is_broken
+    }
+
+    pub fn note_healed(&self) {
+        locked(&self.marks).is_healed = true;
     }
 
     /// Gives up after a change that too few bricks have confirmed. Returns `errno`.
@@ -311,8 +317,8 @@ impl DisperseSet {
         let is_sound: bool = change == Change::Metadata || transaction.contents().is_sound();
         let mut dirty: [u64; 2] = [0; 2];
         for &counter in change.counters() {
-            let stays_dirty: bool =
-                transaction.found.fragments(transaction.good()).all(|(_, it)| it.dirty[counter] > 0);
+            let stays_dirty: bool = !locked(&transaction.marks).is_healed
+                && transaction.found.fragments(transaction.good()).all(|(_, it)| it.dirty[counter] > 0);
             if stays_dirty || is_complete && (is_sound || counter == METADATA) {
                 dirty[counter] = 1u64.wrapping_neg();
             }
