@@ -91,6 +91,12 @@ impl Volume {
         match data {
             Some((cached, data)) if !is_linked && !super::entry_ops::is_directory(&data.attributes) => {
                 let link = self.inode_on(hashed, data.attributes.gfid);
+                // The bricks would give the link file's xattrs to a migrated copy that has another name.
+                if data.link_to.is_some()
+                    && optional(link.lookup().await)?.is_some_and(|it| !it.is_link_file())
+                {
+                    return Ok(true);
+                }
                 link.create_link_file(parent, name, cached).await?;
                 link.chown(&data.attributes).await.map(|()| true)
             }

@@ -69,6 +69,12 @@ pub(super) async fn recover(file: SubvolumeInode<'_>, known: &[Name]) -> Result<
     let is_marked = replicas.iter().any(|replica| replica.has_link_to || replica.record.is_some());
     let is_alone = !is_source(&copies) && copies.iter().all(ReplicaState::is_link_file);
     if is_marked && is_alone && !replicas.iter().any(ReplicaState::is_link_file) {
+        // A power failure may have left one fragment of a retired source in phase 1. If self-heal spread that
+        // state, only the marks would lead to it.
+        if let Some(other) = other.filter(|_| !copies.is_empty()) {
+            optional(other.chmod(LINK_MODE).await)?;
+            other.sync_names(&optional(other.names(known).await)?.unwrap_or_default()).await?;
+        }
         clear_marks(file).await?;
     }
     Ok(())
