@@ -30,7 +30,7 @@ impl Volume {
         Err(Errno::STALE)
     }
 
-    /// One attempt at an rmdir. Fails with EAGAIN if the parent's layout has changed.
+    /// One attempt at an rmdir. Fails with EAGAIN if the name or the parent's layout has changed.
     async fn try_rmdir(&self, caller: &Caller<'_>, parent: &Inode, name: &[u8]) -> Result<(), Errno> {
         let caller = &self.with_timestamp(caller, CTIME | PARENT_TIMES);
         let (directory, _) = self.lookup(caller, parent, name).await?;
@@ -65,7 +65,7 @@ impl Volume {
     ) -> Result<(), Errno> {
         // The removal locks `directory` against new entries, and no other that has taken its name.
         if !self.inode_on(last, directory.gfid).has_name(parent, name).await? {
-            return Err(Errno::STALE);
+            return Err(Errno::AGAIN);
         }
         if !self.is_distributed() {
             return Ok(());
