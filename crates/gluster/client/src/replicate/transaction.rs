@@ -135,6 +135,12 @@ impl Replicate {
             {
                 return Err(LAYOUTS_DIFFER);
             }
+            // With the bricks whose replies were lost, the name may have been created in spite of one brick's EEXIST.
+            if concluded == Err(Errno::EXIST)
+                && self.has_quorum(replies.succeeded().union(replies.unreachable().intersection(bricks)))
+            {
+                return Err(Errno::NOTCONN);
+            }
         } else if replies.succeeded() != self.all()
             && let Request::Rename(rename) = request(0)
         {
