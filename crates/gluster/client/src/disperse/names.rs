@@ -46,6 +46,11 @@ impl DisperseSet {
         if file.absent() == self.all() { Err(Errno::STALE) } else { Ok(file.good() == self.all()) }
     }
 
+    /// Whether every brick is connected and has a name for an inode.
+    pub async fn is_named_everywhere(&self, gfid: Gfid) -> bool {
+        self.survey(gfid).await.named() == self.all()
+    }
+
     fn lookup_request(parent: Gfid, name: &[u8]) -> Request<'_> {
         Request::Lookup(Lookup { parent, name: name.into(), ..Lookup::default() })
     }

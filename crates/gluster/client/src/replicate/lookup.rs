@@ -32,6 +32,8 @@ pub(crate) struct LookupResult {
     pub longest: u64,
     /// Whether every brick of the replica set answered the LOOKUP and has the inode.
     pub(super) is_from_all: bool,
+    /// Only a brick that has not answered can have good metadata.
+    pub has_stale_metadata: bool,
     /// For a directory, this subvolume's hash range.
     pub range: Option<HashRange>,
     /// For a directory, the xattr `trusted.glusterfs.dht.rename`. It holds the old and new name of a rename
@@ -393,6 +395,7 @@ impl Replicate {
             attributes: Iatt { mode, uid, gid, atime, atime_nsec, ..contents.body.pre },
             readable,
             is_from_all: present == self.all(),
+            has_stale_metadata: good_metadata.is_empty() && choice.is_none() && present != self.all(),
             range: bytes(LAYOUT).and_then(HashRange::decode),
             commit: reply.xdata.text(VOLUME_COMMIT).and_then(|text| str::from_utf8(text).ok()?.parse().ok()),
             rename: bytes(RENAME).map(<[u8]>::to_vec),

@@ -35,11 +35,14 @@ const SCAN_INTERVAL: Duration = Duration::from_secs(600);
 /// The most markers that one search collects, and the most removals that are remembered.
 const BATCH_MAX: usize = 65_536;
 
-/// A removal of a name that the bricks have acknowledged to this client.
+/// What this client knows about a file's shards, whether or not a marker could be stored.
 #[derive(Clone, Copy)]
 struct Removal {
-    parent: Gfid,
+    /// The directory from which a name was removed, if the bricks have acknowledged that.
+    parent: Option<Gfid>,
     geometry: Geometry,
+    /// The transport's epoch in which the shards were deleted while a brick was disconnected.
+    swept_in: Option<u64>,
 }
 
 /// What has become of a marker.
@@ -81,6 +84,17 @@ impl Sharding {
         drop(locked(&self.deleter).wake.take());
     }
 
+    /// Has the background task examine the shards of `geometry`, even if the file has no marker.
+    pub(super) fn remember(&self, file: Gfid, geometry: Geometry, parent: Option<Gfid>) {
+        let removals: &mut BTreeMap<Gfid, Removal> = &mut locked(&self.deleter).removals;
+        if removals.len() < BATCH_MAX {
+            let known: &mut Removal =
+                removals.entry(file).or_insert(Removal { parent, geometry, swept_in: None });
+            let geometry: Geometry = std::cmp::max_by_key(known.geometry, geometry, |it| it.shards().end);
+            *known = Removal { parent: parent.or(known.parent), geometry, swept_in: None };
+        }
+    }
+
     /// Runs `removal`, which removes a name of `file` from `parent`, after creating a marker.
     pub(super) async fn remove_with_marker(
         self: &Arc<Self>,
@@ -91,10 +105,7 @@ impl Sharding {
     ) -> Result<(), Errno> {
         let removed: Result<(), Errno> = self.with_marker(file, geometry, removal).await;
         if removed.is_ok() {
-            let removals: &mut BTreeMap<Gfid, Removal> = &mut locked(&self.deleter).removals;
-            if removals.len() < BATCH_MAX {
-                removals.insert(file.gfid, Removal { parent, geometry });
-            }
+            self.remember(file.gfid, geometry, Some(parent));
         }
         self.wake_deleter();
         removed
@@ -161,6 +172,11 @@ impl Sharding {
             is_done &= self.volume.list_every_copy(directory.gfid, take).await.is_ok();
         }
         for file in files {
+            let swept_in: Option<u64> = locked(&self.deleter).removals.get(&file).and_then(|it| it.swept_in);
+            if swept_in == Some(self.volume.transport().epoch()) {
+                is_done = false;
+                continue;
+            }
             let mut outcome: Result<Outcome, Errno> =
                 self.delete_locked(file, directory.as_deref(), None).await;
             if outcome == Ok(Outcome::NeedsSize) {
@@ -181,7 +197,11 @@ impl Sharding {
         let Some(sharded) = self.intact_file(&inode).await? else {
             return self.delete_locked(file, directory, Some(Survivor::Damaged)).await;
         };
-        let locked: SizeLock<'_> = sharded.lock().await?;
+        let mut locked: SizeLock<'_> = sharded.lock().await?;
+        if locked.base.geometry.agreed_size != locked.base.geometry.size {
+            // No changelog may record the difference. If it stays, so does the marker.
+            let _ = sharded.store_size(&mut locked.base, |size| size).await;
+        }
         let outcome = self.delete_locked(file, directory, Some(Survivor::Locked(&locked))).await;
         sharded.unlock(locked, Ok(())).await?;
         outcome
@@ -236,9 +256,10 @@ impl Sharding {
             geometry = geometry.into_iter().chain([marked]).max_by_key(|geometry| geometry.shards().end);
         }
         let Some(geometry) = geometry else { return Ok(Outcome::Done) };
+        let parent: Option<Gfid> = removal.and_then(|removal| removal.parent);
         // Self-heal may bring a file back from a disconnected brick, unless its removal was acknowledged.
         let is_gone = |presence: Presence| {
-            presence == Presence::Absent || presence == Presence::Unseen && removal.is_some()
+            presence == Presence::Absent || presence == Presence::Unseen && parent.is_some()
         };
         let epoch: u64 = self.volume.transport().epoch();
         match self.presence_after_cleanup(file).await? {
@@ -249,28 +270,31 @@ impl Sharding {
                     let beyond: Range<u64> = locked.base.geometry.shards().end..geometry.shards().end;
                     self.volume.check_file_lock(&locked.lock)?;
                     let removed: Removed = self.remove_healed_shards(file, beyond).await?;
-                    self.sync_removal(&removed).await?;
+
                     // Self-heal may yet choose the smaller size that some replica records.
                     let is_final: bool = locked.base.geometry.agreed_size == locked.base.geometry.size;
-                    if !is_final || !removed.kept.is_empty() || !self.volume.has_had_all_bricks_since(epoch) {
+                    if !is_final || !removed.kept.is_empty() {
                         return Ok(Outcome::Postponed);
                     }
                 }
             },
             presence if is_gone(presence) => {
                 // A power failure must not bring the file back without its shards.
-                let parent: Option<Gfid> = removal.map(|removal| removal.parent);
+
                 self.volume.flush_directory(parent.or(directory.map(|it| it.gfid)).unwrap_or(ROOT)).await?;
                 // The first search can have missed a file that migrated between two replies.
                 if !is_gone(self.volume.presence(file).await?) {
                     return Ok(Outcome::Postponed);
                 }
-                self.sync_removal(&self.remove_shards(file, geometry.shards()).await?).await?;
+                self.remove_shards(file, geometry.shards()).await?;
+                if !self.volume.has_had_all_bricks_since(epoch) {
+                    locked(&self.deleter).removals.entry(file).and_modify(|it| it.swept_in = Some(epoch));
+                }
             }
             _ => return Ok(Outcome::Postponed),
         }
-        // A brick that was lost meanwhile may have a shard that an interrupted deletion took from the others.
-        if self.volume.transport().epoch() != epoch {
+        // A disconnected brick may have a shard that an interrupted deletion took from the others.
+        if !self.volume.has_had_all_bricks_since(epoch) {
             return Ok(Outcome::Postponed);
         }
         if let Some(directory) = directory {
@@ -278,14 +302,6 @@ impl Sharding {
         }
         locked(&self.deleter).removals.remove(&file);
         Ok(Outcome::Done)
-    }
-
-    /// Makes a removal of shards durable, before the marker that leads to them goes.
-    async fn sync_removal(&self, removed: &Removed) -> Result<(), Errno> {
-        match self.directory(SHARD_DIRECTORY, false).await? {
-            Some(shards) if removed.blocks.is_some() => self.volume.sync_directory(&shards).await,
-            _ => Ok(()),
-        }
     }
 }
 

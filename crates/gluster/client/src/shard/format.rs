@@ -26,7 +26,7 @@ pub(super) const FILE_SIZE_MAX: u64 = i64::MAX as u64;
 pub(crate) struct InternalDirectory {
     pub name: &'static [u8],
     pub(super) path: &'static str,
-    pub(super) gfid: Gfid,
+    pub gfid: Gfid,
 }
 
 pub(crate) const SHARD_DIRECTORY: InternalDirectory = InternalDirectory {

@@ -208,7 +208,7 @@ impl Sharding {
     }
 
     /// Runs `removal`, which removes a name of `inode` from `parent`, and has the shards deleted if that was the
-    /// last. Fails with EAGAIN if the inode has disappeared.
+    /// last. Fails with EAGAIN if the inode has disappeared, or the size lock was lost before the removal.
     async fn remove_name(
         self: &Arc<Self>,
         inode: &Arc<Inode>,
@@ -224,13 +224,19 @@ impl Sharding {
         let done: Result<(), Errno> = if geometry.shards().is_empty() && inode.handles().is_empty() {
             // Like upstream, create the directory before a removal needs it, when the volume may be full.
             let _ = Box::pin(self.directory(MARKER_DIRECTORY, true)).await;
-            removal.await
+            match self.volume.check_file_lock(&locked.lock) {
+                Ok(()) => removal.await,
+                Err(_) => return file.unlock(locked, Err(Errno::AGAIN)).await.map(drop),
+            }
         } else {
             Box::pin(self.remove_with_marker(inode, geometry, parent.gfid, removal)).await
         };
         if self.volume.check_file_lock(&locked.lock).is_err() {
             // Another client may have added any shard while it still saw the name.
-            let _ = Box::pin(self.mark(inode, Geometry::new(geometry.block_size, FILE_SIZE_MAX))).await;
+            let any: Geometry = Geometry::new(geometry.block_size, FILE_SIZE_MAX);
+            if Box::pin(self.mark(inode, any)).await.is_err() {
+                self.remember(inode.gfid, any, None);
+            }
             self.wake_deleter();
         }
         file.unlock(locked, done).await.map(drop)

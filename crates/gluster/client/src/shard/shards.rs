@@ -15,7 +15,7 @@ use rustc_hash::FxBuildHasher;
 use super::format::{InternalDirectory, SHARD_DIRECTORY, marker_name, shard_name};
 use super::{ShardedFile, Sharding, locked};
 use crate::inode::{FILE, Inode};
-use crate::volume::optional;
+use crate::volume::{DataChange, optional};
 use crate::{Errno, LogicalTime, Volume};
 
 /// How often an operation restarts because another client has created or removed a shard.
@@ -80,8 +80,10 @@ impl ShardCache {
 /// The outcome of removing a range of shards.
 #[derive(Default)]
 pub(super) struct Removed {
-    /// How many 512-byte blocks the removed shards had, or `None` if there were none.
-    pub blocks: Option<u64>,
+    /// How many 512-byte blocks the removed shards had.
+    pub blocks: u64,
+    /// The indices of the removed shards.
+    gone: Vec<u64>,
     /// The indices of the shards that were not removed.
     pub kept: Vec<u64>,
 }
@@ -201,16 +203,48 @@ impl Sharding {
         self.remove_range(file, range, true).await
     }
 
+    /// The removal is durable on return, so the size or marker that leads to the shards can go.
     async fn remove_range(&self, file: Gfid, range: Range<u64>, only_healed: bool) -> Result<Removed, Errno> {
         let mut total: Removed = Removed::default();
-        for batch in self.candidates(file, range).await?.rchunks(self.options.deletion_rate.get()) {
-            let removals = batch.iter().map(|index| self.remove_shard(file, *index, only_healed));
-            for Removed { blocks, kept } in all(join_all(removals).await)? {
-                total.blocks = total.blocks.into_iter().chain(blocks).reduce(u64::saturating_add);
-                total.kept.extend(kept);
+        for _ in 0..ATTEMPTS_MAX {
+            let epoch: u64 = self.volume.transport().epoch();
+            let Some(directory) = self.directory(SHARD_DIRECTORY, false).await? else { return Ok(total) };
+            // A brick that lost power before the flush has the shards again, and self-heal would spread them.
+            for index in &total.gone {
+                let name: String = shard_name(file, *index);
+                Box::pin(self.volume.blame_disconnected_bricks(directory.gfid, name.as_bytes())).await?;
+            }
+            total.kept.clear();
+            for batch in self.candidates(file, range.clone()).await?.rchunks(self.options.deletion_rate.get())
+            {
+                let removals = batch.iter().map(|index| self.remove_shard(file, *index, only_healed));
+                for Removed { blocks, gone, kept } in all(join_all(removals).await)? {
+                    total.blocks = total.blocks.saturating_add(blocks);
+                    total.gone.extend(gone);
+                    total.kept.extend(kept);
+                }
+            }
+            if total.gone.is_empty() {
+                return Ok(total);
+            }
+            self.volume.sync_directory(&directory).await?;
+            if self.volume.transport().epoch() == epoch {
+                return Ok(total);
             }
         }
-        Ok(total)
+        Err(Errno::NOTCONN)
+    }
+
+    /// Flushes a healed shard, because a power failure could restore a changelog that self-heal has cleared.
+    async fn is_durably_healed(&self, shard: &Arc<Inode>) -> Result<bool, Errno> {
+        let epoch: u64 = self.volume.transport().epoch();
+        if !self.volume.is_healed(shard).await? {
+            return Ok(false);
+        }
+        let sync: DataChange<'_> = DataChange::Sync { data_only: false };
+        self.volume.change_data(&Caller::default(), (shard, None), sync, true).await?;
+        self.volume.release_eager_lock_of(shard).await;
+        Ok(self.volume.transport().epoch() == epoch)
     }
 
     async fn remove_shard(&self, file: Gfid, index: u64, only_healed: bool) -> Result<Removed, Errno> {
@@ -221,16 +255,19 @@ impl Sharding {
         let Some(directory) = self.directory(SHARD_DIRECTORY, false).await? else {
             return Ok(Removed::default());
         };
+
         // The post-op would fail once the shard is gone.
         self.volume.release_eager_lock_of(&shard).await;
-        if only_healed && optional(self.volume.is_healed(&shard).await)? == Some(false) {
-            return Ok(Removed { blocks: None, kept: vec![index] });
+        if only_healed && optional(Box::pin(self.is_durably_healed(&shard)).await)? == Some(false) {
+            return Ok(Removed { kept: vec![index], ..Removed::default() });
         }
         let removed =
             self.volume.unlink(&Caller::default(), &directory, shard_name(file, index).as_bytes()).await;
         match removed {
             Err(Errno::NOENT) => Ok(Removed::default()),
-            removed => removed.map(|()| Removed { blocks: Some(attributes.blocks), kept: Vec::new() }),
+            removed => {
+                removed.map(|()| Removed { blocks: attributes.blocks, gone: vec![index], kept: Vec::new() })
+            }
         }
     }
 }

@@ -39,7 +39,7 @@ pub(super) struct Delayed {
 #[derive(Debug, Default)]
 pub(super) struct Unsynced {
     pub shards: BTreeSet<u64>,
-    /// Shards have been removed, which only an fsync of their directory makes durable.
+    /// A truncation has removed shards, or relied on an interrupted one that has not flushed their directory.
     pub has_removals: bool,
     /// The other fields are complete. They are not for a file that another client, or an earlier process of
     /// this one, may have written.

@@ -107,8 +107,8 @@ impl ShardedFile<'_> {
     ) -> Result<(), Errno> {
         self.state.note_removals();
         let epoch: u64 = self.volume.transport().epoch();
-        let Removed { blocks, kept } = self.sharding.remove_healed_shards(self.inode.gfid, range).await?;
-        self.state.delay(Delayed { blocks: (blocks.unwrap_or_default() as i64).wrapping_neg(), mtime: None });
+        let Removed { blocks, kept, .. } = self.sharding.remove_healed_shards(self.inode.gfid, range).await?;
+        self.state.delay(Delayed { blocks: (blocks as i64).wrapping_neg(), mtime: None });
         // A disconnected brick may have a shard whose creation was interrupted.
         if kept.is_empty() && self.volume.has_had_all_bricks_since(epoch) {
             return Ok(());

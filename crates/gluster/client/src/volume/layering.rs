@@ -104,10 +104,11 @@ impl Volume {
     }
 
     async fn lookup_file(&self, at: usize, gfid: Gfid, fds: Option<&Fds>) -> Result<LookupResult, Errno> {
-        match fds {
+        let found: LookupResult = match fds {
             Some(fds) => Box::pin(self.subvolumes[fds.subvolume].lookup_open(gfid, fds)).await,
             None => self.subvolumes[at].lookup(&Caller::default(), Loc::Inode(gfid)).await,
-        }
+        }?;
+        if found.has_stale_metadata { Err(Errno::NOTCONN) } else { Ok(found) }
     }
 
     /// Reads a file's attributes and requested xattrs. Under a lease this needs no call.
@@ -315,8 +316,12 @@ impl Volume {
             return Ok(Presence::Lingering);
         }
         let mut all: Vec<Presence> = Vec::new();
-        for found in join_all(self.subvolumes.iter().map(|subvolume| presence_on(subvolume, gfid))).await {
-            all.push(found?);
+        let searches = self.subvolumes.iter().map(|subvolume| presence_on(subvolume, gfid));
+        for (at, found) in join_all(searches).await.into_iter().enumerate() {
+            all.push(match (found?, self.disperse_set(at)) {
+                (Presence::Linked, Some(set)) if !set.is_named_everywhere(gfid).await => Presence::Lingering,
+                (found, _) => found,
+            });
         }
         let by_priority: [Presence; 3] = [Presence::Linked, Presence::Lingering, Presence::Unseen];
         Ok(by_priority.into_iter().find(|presence| all.contains(presence)).unwrap_or(Presence::Absent))

@@ -184,7 +184,7 @@ impl Volume {
     /// Blames disconnected bricks for a name, with an entry transaction that changes nothing. Such a brick
     /// may have accepted a create under the previous layout that the others refused, and self-heal would
     /// spread that file although the name now belongs to another subvolume.
-    pub(super) async fn blame_disconnected_bricks(&self, parent: Gfid, name: &[u8]) -> Result<(), Errno> {
+    pub(crate) async fn blame_disconnected_bricks(&self, parent: Gfid, name: &[u8]) -> Result<(), Errno> {
         for (at, subvolume) in self.subvolumes.iter().enumerate() {
             if subvolume.snapshot_connections().connections.contains(&None) {
                 let nothing = Request::Stat(Stat { gfid: parent, ..Stat::default() });

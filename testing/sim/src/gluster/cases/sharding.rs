@@ -175,3 +175,19 @@ fn the_size_comes_from_good_metadata_while_no_brick_has_good_data() {
          c1 Write a p w2 &; until c1>b1 Open &; on c1>b1 Lookup #1: kill b1",
     );
 }
+
+#[test]
+fn a_power_cut_during_a_truncation_does_not_bring_a_shard_back() {
+    check(
+        &sharded(1, Replication::Three),
+        "c0 Write a w1 s; sync; on c0>b1 FTruncate #1: power b0; c0 Write a t0 p t0 s w2 r",
+    );
+}
+
+#[test]
+fn a_marker_outlasts_the_remnant_of_a_dispersed_file() {
+    check(
+        &sharded(1, Replication::Dispersed(2, 1)),
+        "c0 Write a w1; cut b2; c0 Write a w0; mend; on c0>b0 Unlink #0/a: kill c0; c0 Unlink a; c0 Write b p",
+    );
+}
