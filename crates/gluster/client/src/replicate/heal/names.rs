@@ -9,6 +9,7 @@ use crate::brick_set::BrickSet;
 use crate::healer_client::Dentry;
 use crate::inode::{DIRECTORY, FILE};
 use crate::replicate::{Loc, Lock, Replicate, TransactionType};
+use crate::shard::SHARD_DIRECTORY;
 
 /// The copy in a lookup result, unless the brick crashed before it gave the name a gfid.
 fn with_gfid(reply: &Result<BrickCopy, Errno>) -> Option<&BrickCopy> {
@@ -178,9 +179,11 @@ impl Replicate {
         if copies.iter().any(may_have_majority) {
             return Err(Errno::NOTCONN);
         }
-        // A name that only the arbiter has would bring back a file without its data.
+        // A name that only the arbiter has would bring back a file without its data. So would the
+        // directory of the shards, which would make files unreadable that are otherwise intact.
         let is_hollow = |copy: &BrickCopy| {
-            copy.kind() == FILE && holders(lookups, copy).intersection(self.data_bricks()).is_empty()
+            (copy.kind() == FILE || copy.attributes.gfid == SHARD_DIRECTORY.gfid)
+                && holders(lookups, copy).intersection(self.data_bricks()).is_empty()
         };
         let is_unmarked = !job.is_partial() && !sources.intersection(self.data_bricks()).is_empty();
         copies.retain(|(replica, copy)| sources.contains(*replica) && !(is_unmarked && is_hollow(copy)));
@@ -255,7 +258,7 @@ impl Replicate {
     }
 
     /// Looks for another name of the inode `gfid` that self-heal is going to remove. Returns it only if
-    /// exactly one of the bricks in `others` has a name for the inode.
+    /// exactly one of the bricks in `others` has a name for the inode, other than a parked one.
     ///
     /// With more than two bricks, both that brick and the one being healed may have missed a real removal.
     /// One of the two must therefore be a heal source, and no source may have removed the inode. `sources`
@@ -266,9 +269,12 @@ impl Replicate {
             .iter()
             .filter(|at| copies[*at].as_ref().is_ok_and(|copy| copy.attributes.nlink > 0))
             .collect();
-        let holder = named.iter().next().filter(|_| named.len() == 1)?;
-        let (directory, name) =
-            self.locate(holder, gfid).await.filter(|(parent, _)| !self.is_anonymous_dir(*parent))?;
+        let mut places: Vec<(usize, Dentry)> = Vec::new();
+        for holder in named.iter() {
+            places.push((holder, self.locate(holder, gfid).await?));
+        }
+        places.retain(|(_, (parent, _))| !self.is_anonymous_dir(*parent));
+        let [(holder, (directory, name))]: [(usize, Dentry); 1] = places.try_into().ok()?;
         let job = self.start_heal_job(directory).ok()?;
         let (parent, lookups) =
             join(self.inspect(&job), self.lookup_copies(Loc::Name(directory, &name))).await;
