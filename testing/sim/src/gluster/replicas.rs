@@ -45,9 +45,14 @@ impl Replica {
 
     fn add_shards(&mut self, image: &Image, has_contents: bool) {
         let Some(shard_bytes) = self.shard_bytes else { return };
-        internal_directories(image).for_each(|directory| self.add_marks(&image.nodes[directory]));
+        for directory in internal_directories(image).map(|directory| &image.nodes[directory]) {
+            let entries = directory.entries.iter().map(|entry| &image.nodes[entry.inode]);
+            entries
+                .filter(|node| !node.kind().is_dir())
+                .chain([directory])
+                .for_each(|node| self.add_marks(node));
+        }
         for shard in internal_files(image) {
-            self.add_marks(shard.node);
             let index = shard.index.filter(|_| has_contents && file_size(shard.node).is_none()).into_iter();
             let blocks = index.flat_map(|index| blocks_in(&shard.node.data, index, shard_bytes));
             self.registers.extend(blocks.map(|(at, value)| (Key::Block(shard.file, at), value)));
