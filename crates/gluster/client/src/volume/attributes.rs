@@ -174,21 +174,18 @@ impl Volume {
                     None => Request::SetAttr(SetAttr { gfid, attributes, valid, ..SetAttr::default() }),
                 }
             };
-            let (replicate, mut change) =
+            let (replicate, change) =
                 (&self.subvolumes[at], self.metadata_transaction(at, inode.gfid, open.as_ref()));
             let current = inode.readable(at).map_or(BrickSet::NONE, |readable| readable.metadata);
             let body =
                 |replies: Replies| Ok(replies.into_best(current)?.decode::<Reply<'_, PrePost>>()?.0.body);
-            if changes.mode.is_none() || inode.is_directory() || !self.is_distributed() {
+            if !has_owner || !self.can_migrate(inode) {
                 return body(replicate.transact(caller, change, request).await?);
             }
-            // A chmod would make a migrated source look like the real file. The migration's switch takes this
-            // lock too, so check the location under it.
-            let held = replicate.lock(std::mem::take(&mut change.locks)).await?;
-            let done = match Box::pin(self.confirm_subvolume(inode, at)).await {
-                Ok(()) => replicate.transact_locked(&held, caller, &change, request).await,
-                Err(errno) => Err(errno),
-            };
+            // A chmod would make a migrated source look like the real file. Like a chown, it would also end the
+            // mirroring of writes to a destination that some replicas have published.
+            let held = Box::pin(self.lock_outside_switch(inode, at)).await?;
+            let done = replicate.transact_locked(&held, caller, &change, request).await;
             replicate.unlock(held);
             body(done?)
         };

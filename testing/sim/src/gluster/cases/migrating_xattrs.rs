@@ -82,3 +82,11 @@ fn a_power_cut_in_a_switch_does_not_take_an_attribute_from_one_replica() {
          on c3>b5 SetAttr #1 700: power b3, power b4, power b5; c3 rebalance",
     );
 }
+
+#[test]
+fn a_chmod_finishes_a_switch_that_one_replica_has_published() {
+    check(
+        &growing(Three),
+        "c0 Write a w0; remount; on c3>b4 SetAttr #1 700: kill c3; c3 rebalance; c0 Chmod a; c0 Write a w1",
+    );
+}

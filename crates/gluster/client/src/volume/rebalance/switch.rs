@@ -1,4 +1,4 @@
-//! Keeps clients from changing xattrs during a migration's switch from source to destination.
+//! Keeps clients from changing metadata during a migration's switch from source to destination.
 //!
 //! The rebalance process copies the xattrs and publishes the destination under the source's metadata lock. If
 //! it dies in between, replicas disagree on which copy is the file, and recovery could not tell which copy
