@@ -28,7 +28,7 @@ use super::journal::JOURNAL;
 use super::metadata::BrickCopy;
 use super::sink_entries::is_parked;
 use super::target::Target;
-use super::transaction::{Transaction, flush_version};
+use super::transaction::{Transaction, flush_version, flushed};
 use super::{DisperseSet, version};
 use crate::Errno;
 use crate::brick_set::BrickSet;
@@ -53,10 +53,20 @@ enum Outcome {
 impl DisperseSet {
     /// Adds to the dirty counts of an inode on `bricks`. Adding zeros removes a stale index entry.
     async fn add_dirty(&self, gfid: Gfid, bricks: BrickSet, counts: impl Fn(usize) -> [u64; 2]) -> Answers {
+        self.add_dirty_with(gfid, bricks, counts, &Dict::ABSENT).await
+    }
+
+    async fn add_dirty_with(
+        &self,
+        gfid: Gfid,
+        bricks: BrickSet,
+        counts: impl Fn(usize) -> [u64; 2],
+        xdata: &Dict<'static>,
+    ) -> Answers {
         let target = Target::new(gfid, None);
         let request = |brick: usize| {
             let values: Dict<'_> = Dict::from_iter([(DIRTY.as_bytes(), counters(&counts(brick)))]);
-            target.add(self.numbers[brick], values, Dict::ABSENT)
+            target.add(self.numbers[brick], values, xdata.clone())
         };
         self.send(&self.snapshot(), bricks, &Caller { pid: HEALER_PID, ..Caller::default() }, request).await
     }
@@ -71,6 +81,22 @@ impl DisperseSet {
         has_data: bool,
     ) -> Result<(), Errno> {
         self.add_dirty(gfid, bricks, |_| [has_data.into(), 1]).await.require(1).map(drop)
+    }
+
+    /// Like [`Self::request_heal`], before a brick gets an empty copy. A first mark is flushed, or a power cut could
+    /// keep that copy and take all that leads to it.
+    pub(super) async fn mark_for_new_copy(
+        &self,
+        gfid: Gfid,
+        inode: &Health,
+        has_data: bool,
+    ) -> Result<(), Errno> {
+        let is_first: bool = inode.select(|it| it.dirty != [0; 2]).is_empty();
+        let xdata: Dict<'static> = if is_first { flushed() } else { Dict::ABSENT };
+        self.add_dirty_with(gfid, inode.present(), |_| [has_data.into(), 1], &xdata)
+            .await
+            .require(1)
+            .map(drop)
     }
 
     /// Joins a transaction that has changed nothing, so that its findings are the bricks' present state.

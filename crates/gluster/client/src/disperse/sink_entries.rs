@@ -17,6 +17,7 @@ use super::health::Health;
 use super::transaction::Transaction;
 use super::{DisperseSet, version};
 use crate::Errno;
+use crate::brick_set::BrickSet;
 use crate::healer_client::{Dentry, DirectoryReader, HealerClient};
 use crate::inode::{DIRECTORY, FILE, SYMBOLIC_LINK, kind};
 use crate::transport::RawReply;
@@ -65,9 +66,14 @@ impl SinkEntry<'_> {
         if let (Ok(old), Some(new)) = (present, wanted)
             && self.transaction.good().contains(self.brick)
             && ![old, new].iter().any(|it| kind(it.mode) == DIRECTORY)
-            && !self.is_needed(old).await
         {
-            return Box::pin(self.replace_atomically(new)).await;
+            if self.is_needed(old).await {
+                parked.push(old.gfid);
+                self.add_parked_name(old).await?;
+            }
+            // If the name were unused for a moment, an interruption would leave a good brick that votes for its absence.
+            self.add_parked_name(new).await?;
+            return self.rename((self.transaction.gfid(), &parked_name(new.gfid)), self.name).await;
         }
         match present {
             Ok(attributes) => self.remove(attributes, parked).await?,
@@ -80,13 +86,33 @@ impl SinkEntry<'_> {
         }
     }
 
-    /// If the name were unused for a moment, an interruption would leave a good brick that votes for its absence.
-    async fn replace_atomically(&self, wanted: &Iatt) -> Result<(), Errno> {
-        let name: &[u8] = &parked_name(wanted.gfid);
-        match (SinkEntry { name, ..*self }).create(wanted).await {
-            Ok(()) | Err(Errno::EXIST) => self.rename((self.transaction.gfid(), name), self.name).await,
-            failed => failed,
+    async fn add_parked_name(&self, file: &Iatt) -> Result<(), Errno> {
+        let name: &[u8] = &parked_name(file.gfid);
+        match Box::pin(SinkEntry { name, ..*self }.create(file)).await {
+            Err(Errno::EXIST) => Ok(()),
+            added => added,
         }
+    }
+
+    /// Moves a directory to this name. If that undoes an interrupted rename, the empty directory that the rename has
+    /// replaced is created again: it may be left on too few bricks to keep its name.
+    async fn move_directory_here(&self, gfid: Gfid) -> Result<(), Errno> {
+        let (parent, name): Dentry = self.healer().locate(gfid, |_| false).await.ok_or(Errno::AGAIN)?;
+        self.rename((parent, &name), self.name).await?;
+        let good: BrickSet = self.transaction.good();
+        if parent != self.transaction.gfid() || is_parked(&name) || !good.contains(self.brick) {
+            return Ok(());
+        }
+        for (brick, entry) in self.set.entries(self.transaction, &name).await? {
+            if let Ok(replaced) = entry
+                && good.contains(brick)
+                && kind(replaced.mode) == DIRECTORY
+                && self.set.survey(replaced.gfid).await.absent().contains(self.brick)
+            {
+                return SinkEntry { name: &name, ..*self }.create(&replaced).await;
+            }
+        }
+        Ok(())
     }
 
     async fn rename(&self, (old_parent, old_name): (Gfid, &[u8]), new_name: &[u8]) -> Result<(), Errno> {
@@ -187,9 +213,7 @@ impl SinkEntry<'_> {
             (self.transaction.gfid(), self.name.into(), wanted.gfid, wanted.mode);
         let inode: Health = self.set.survey(gfid).await;
         if inode.present().contains(self.brick) && kind(mode) == DIRECTORY {
-            let (old_parent, old_name): Dentry =
-                self.healer().locate(gfid, |_| false).await.ok_or(Errno::AGAIN)?;
-            return self.rename((old_parent, &old_name), self.name).await;
+            return Box::pin(self.move_directory_here(gfid)).await;
         }
         if inode.present().contains(self.brick) {
             return self
@@ -203,7 +227,7 @@ impl SinkEntry<'_> {
             .filter(|_| inode.absent().contains(self.brick))
             .ok_or(Errno::AGAIN)?;
         let has_data: bool = matches!(kind(mode), FILE | DIRECTORY);
-        self.set.request_heal(gfid, inode.present(), has_data).await?;
+        self.set.mark_for_new_copy(gfid, &inode, has_data).await?;
         let latest = |counter: usize| {
             if !inode.sources(counter).is_empty() {
                 return inode.version()[counter];

@@ -207,3 +207,11 @@ fn a_brick_without_the_directory_does_not_hide_a_half_marked_file() {
         "cut b1; c0 Mkdir d; c0 Write d/a; on c0>b0 FXattrOp: kill c0; c0 Write d/a w0; mend; c1 Stat d/a !",
     );
 }
+
+#[test]
+fn undoing_a_rename_restores_the_directory_that_it_has_replaced() {
+    check(
+        &dispersed(2, 1),
+        "c0 Mkdir d; cut b2; c0 Mkdir e; on c0>b0 Rename: kill c0; c0 RenameDirectory d e; mend; c1 Stat d",
+    );
+}
