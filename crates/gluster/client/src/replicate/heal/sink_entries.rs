@@ -15,6 +15,7 @@ use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::inode::{DIRECTORY, SYMBOLIC_LINK, kind};
 use crate::replicate::{Loc, Replicate, TransactionType, is_link};
+use crate::shard::reserved_gfid;
 
 /// Locks, striped by gfid, that serialize linking an inode on a sink. Two names of one inode that were
 /// created concurrently would become two inodes.
@@ -93,9 +94,13 @@ impl Replicate {
             self.self_heal.anonymous_dir.as_ref().filter(|_| gfid != Gfid::default())
         {
             self.create_anonymous_dir(sink, anonymous_dir).await?;
-            return self
-                .rename_on(job, sink, (parent, name), (anonymous_dir.gfid, &parked_name(found)))
-                .await;
+            let parked: Vec<u8> = parked_name(found);
+            match self.rename_on(job, sink, (parent, name), (anonymous_dir.gfid, &parked)).await {
+                // A directory with a reserved gfid can be created again while its predecessor is parked. Such a
+                // directory is never renamed, so no other name needs it.
+                Err(Errno::NOTEMPTY | Errno::EXIST) if reserved_gfid(parent, name).is_some() => {}
+                moved => return moved,
+            }
         }
         let name = name.into();
         let request = if is_directory {
