@@ -85,7 +85,7 @@ impl Sharding {
     }
 
     /// Has the background task examine the shards of `geometry`, even if the file has no marker.
-    pub(super) fn remember(&self, file: Gfid, geometry: Geometry, parent: Option<Gfid>) {
+    fn remember(&self, file: Gfid, geometry: Geometry, parent: Option<Gfid>) {
         let removals: &mut BTreeMap<Gfid, Removal> = &mut locked(&self.deleter).removals;
         if removals.len() < BATCH_MAX {
             let known: &mut Removal =
@@ -114,6 +114,15 @@ impl Sharding {
     /// Creates or updates the marker of a file whose name or size may not lead to all the shards of `geometry`.
     pub(super) async fn mark(self: &Arc<Self>, file: &Inode, geometry: Geometry) -> Result<(), Errno> {
         self.with_marker(file, geometry, async { Ok(()) }).await
+    }
+
+    /// Has the shards of `geometry` examined after the size lock was lost. A removal or truncation may then have
+    /// missed a shard that another client was creating.
+    pub(super) async fn mark_after_lost_lock(self: &Arc<Self>, file: &Inode, geometry: Geometry) {
+        if Box::pin(self.mark(file, geometry)).await.is_err() {
+            self.remember(file.gfid, geometry, None);
+        }
+        self.wake_deleter();
     }
 
     /// Creates a marker, and runs `work` while it is locked. On a full volume `work` runs without one, since

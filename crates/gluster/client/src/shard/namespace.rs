@@ -232,12 +232,7 @@ impl Sharding {
             Box::pin(self.remove_with_marker(inode, geometry, parent.gfid, removal)).await
         };
         if self.volume.check_file_lock(&locked.lock).is_err() {
-            // Another client may have added any shard while it still saw the name.
-            let any: Geometry = Geometry::new(geometry.block_size, FILE_SIZE_MAX);
-            if Box::pin(self.mark(inode, any)).await.is_err() {
-                self.remember(inode.gfid, any, None);
-            }
-            self.wake_deleter();
+            self.mark_after_lost_lock(inode, Geometry::new(geometry.block_size, FILE_SIZE_MAX)).await;
         }
         file.unlock(locked, done).await.map(drop)
     }

@@ -13,7 +13,7 @@ use super::shards::{BlockOperation, PARALLEL_MAX, Removed, all};
 use super::state::Delayed;
 use super::write::{BlockChange, range_at};
 use crate::volume::{DataChange, DataTarget};
-use crate::{Errno, Volume};
+use crate::{Errno, SetAttributes, Volume};
 
 /// Finds the length of a block's longest copy.
 struct Measure;
@@ -62,6 +62,11 @@ impl ShardedFile<'_> {
         // The size lock does not migrate with the file, so another client may have added shards since.
         let has_stayed = || self.inode.subvolume() == at;
         let seen: u64 = locked.base.geometry.size;
+        if size == seen && size >= self.hint.block_size {
+            // Under a lease no other call would reach the base file's bricks, which may just have lost this size.
+            let touch: SetAttributes = SetAttributes { mtime: Some(self.now()), ..SetAttributes::default() };
+            Box::pin(self.volume.set_attributes(&Caller::default(), self.inode, &touch)).await?;
+        }
         self.discard_beyond(caller, locked, size).await?;
         self.store_size(&mut locked.base, |old| if has_stayed() && old <= seen { size } else { old }).await?;
         if has_stayed() && locked.base.geometry.size > seen {

@@ -9,7 +9,7 @@ use gluster_format::rpc::Caller;
 
 use super::ShardedFile;
 use super::file::{Base, SizeLock};
-use super::format::{FILE_SIZE_MAX, Piece, SHARD_DIRECTORY, indices, pieces};
+use super::format::{FILE_SIZE_MAX, Geometry, Piece, SHARD_DIRECTORY, indices, pieces};
 use super::shards::{BlockOperation, PARALLEL_MAX, all};
 use crate::handle::{O_APPEND, O_DSYNC};
 use crate::volume::{DataChange, DataTarget};
@@ -174,6 +174,11 @@ impl ShardedFile<'_> {
     ) -> Result<Iatt, Errno> {
         loop {
             let is_intact: Result<bool, Errno> = self.extend(caller, &mut locked, range, contents).await;
+            if range.end > self.hint.block_size && self.volume.check_file_lock(&locked.lock).is_err() {
+                self.sharding
+                    .mark_after_lost_lock(self.inode, Geometry::new(self.hint.block_size, range.end))
+                    .await;
+            }
             let attributes: Iatt = self.unlock(locked, is_intact.map(drop)).await?;
             if is_intact? {
                 return Ok(attributes);

@@ -123,7 +123,7 @@ fn a_marker_that_comes_back_without_its_xattrs_is_removed() {
     check(
         &sharded(1, Replication::Three),
         "c0 Write a w1; c0 Link a b; c0 Unlink b; cut b1; on b2 MkNod internal/#1: kill c0; c0 Unlink a; mend
-         c1 Stat a &; until b1 MkNod internal/#1 &; cut b1; c1 Unlink a &; until Unlink internal/#1: &; kill c1",
+         c1 Stat a &; until b1 MkNod internal/#1 &; kill b1; c1 Unlink a &; until Unlink internal/#1: &; kill c1",
     );
 }
 
