@@ -145,7 +145,9 @@ impl Sharding {
             Err(Errno::NOENT) => {
                 match self.volume.mkdir_as(root, parent, wanted.name, (0o755, 0), wanted.gfid).await {
                     Err(Errno::EXIST) => self.volume.lookup(root, parent, wanted.name).await,
-                    made => made,
+                    // Every file depends on the directory, and no application's fsync may cover its creation.
+                    Ok(made) => self.volume.sync_directory(parent).await.map(|()| made),
+                    failed => failed,
                 }
             }
             found => found,
@@ -165,11 +167,13 @@ impl Sharding {
         index: u64,
     ) -> Result<Option<(Arc<Inode>, Iatt)>, Errno> {
         let name: String = shard_name(file, index);
-        for _ in 0..ATTEMPTS_MAX {
+        for attempt in 0..ATTEMPTS_MAX {
             let Some(directory) = self.directory(SHARD_DIRECTORY, false).await? else { return Ok(None) };
             match self.volume.lookup(&Caller::default(), &directory, name.as_bytes()).await {
                 Err(Errno::NOENT) => return Ok(None),
                 stale @ Err(Errno::STALE) => drop(self.check_directories(stale)),
+                // The name cannot be healed while a brick lacks the directory, which only its own lookup restores.
+                Err(Errno::NOTCONN) if attempt == 0 => locked(&self.cache).directories.clear(),
                 found => return found.map(Some),
             }
         }
