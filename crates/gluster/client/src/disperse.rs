@@ -66,6 +66,7 @@ use crate::state::TranslatorState;
 use crate::transport::{RawReply, Transport};
 use answers::{Answers, encode};
 
+pub(crate) use entries::REMOVED_DIRECTORY;
 pub(crate) use layer::Dispersal;
 pub(crate) use options::DisperseOptions;
 

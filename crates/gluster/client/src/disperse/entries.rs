@@ -1,9 +1,10 @@
 //! Creates, removes and renames the entries of directories.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use gluster_format::Gfid;
-use gluster_format::dict::Dict;
+use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{Create, Created, Reply, Request};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
@@ -21,7 +22,24 @@ use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
 use crate::inode::{FILE, kind};
 use crate::transport::RawReply;
-use crate::volume::ONLY_LINK_FILE;
+use crate::volume::{ONLY_LINK_FILE, optional};
+
+/// The xdata key with the gfid of the directory that an RMDIR or RENAME removes. It is not sent to the bricks.
+pub const REMOVED_DIRECTORY: &str = "removed-directory";
+
+fn take_removed_directory(xdata: &mut Dict<'_>) -> Option<Gfid> {
+    let &Value::Gfid(gfid) = xdata.get(REMOVED_DIRECTORY)? else { return None };
+    xdata.pairs.retain(|(key, _)| **key != *REMOVED_DIRECTORY.as_bytes());
+    Some(gfid)
+}
+
+/// The locks for a change of entries.
+#[derive(Default)]
+struct Directories {
+    parents: Vec<Joined>,
+    /// A concurrent creation in this directory would leave it empty on only some bricks.
+    removed: Option<Joined>,
+}
 
 fn gfid_in(reply: &RawReply) -> Result<Gfid, Errno> {
     attributes_in(reply).map(|attributes| attributes.gfid)
@@ -51,57 +69,70 @@ impl DisperseSet {
         self: &Arc<Self>,
         caller: &Caller<'_>,
         names: &[(Gfid, &[u8])],
+        removed: Option<Gfid>,
         request: &Request<'_>,
         key: fn(&RawReply) -> Result<Gfid, Errno>,
     ) -> Result<Outcome, Errno> {
-        let mut parents: Vec<Gfid> = names.iter().map(|(parent, _)| *parent).collect();
-        parents.sort_unstable_by_key(|parent| std::cmp::Reverse(*parent));
-        parents.dedup();
-        let mut joined: Vec<Joined> = self.join_directories(&parents).await?;
-        if joined.iter().any(|transaction| transaction.found().is_dirty(DATA)) {
+        let parents: Vec<Gfid> = names.iter().map(|(parent, _)| *parent).collect();
+        let mut joined: Directories = self.join_directories(&parents, removed).await?;
+        if joined.parents.iter().any(|transaction| transaction.found().is_dirty(DATA)) {
             // A change on top of an interrupted one could have a different outcome on each brick.
-            joined.clear();
+            drop(joined);
             for (parent, name) in names {
                 Box::pin(self.settle_if_disputed(*parent, name)).await?;
             }
-            joined = self.join_directories(&parents).await?;
+            joined = self.join_directories(&parents, removed).await?;
         }
-        if matches!(request, Request::Unlink(_) | Request::Rename(_)) {
+        if removed.is_none() && matches!(request, Request::Unlink(_) | Request::Rename(_)) {
             joined = Box::pin(self.prepare_removal(joined, &parents, names[0])).await?;
         }
-        let transactions: Vec<&Transaction> = joined.iter().map(|joined| &**joined).collect();
+        let transactions: Vec<&Transaction> = joined.parents.iter().map(|joined| &**joined).collect();
         let (answers, agreed) =
             self.apply(&transactions, Change::Data, caller, |_| request.clone(), key).await;
-        Ok(Outcome { answers, agreed, connected: joined[0].connected().clone() })
+        if let Some(removed) = joined.removed.as_ref().filter(|_| !answers.succeeded().is_empty()) {
+            // DHT may create the directory again with the same gfid.
+            removed.abandon(Errno::STALE);
+        }
+        Ok(Outcome { answers, agreed, connected: transactions[0].connected().clone() })
     }
 
     /// Makes sure that the file which loses a name keeps its fragments under its other names. The locks on
     /// `directories` may be released meanwhile; returns them.
     async fn prepare_removal(
         self: &Arc<Self>,
-        mut joined: Vec<Joined>,
+        mut joined: Directories,
         directories: &[Gfid],
         (parent, name): (Gfid, &[u8]),
-    ) -> Result<Vec<Joined>, Errno> {
-        let position: usize = directories.iter().position(|it| *it == parent).unwrap_or_default();
+    ) -> Result<Directories, Errno> {
+        let position: usize = joined.parents.iter().position(|it| it.gfid() == parent).unwrap_or_default();
         let mut examined: BrickSet = BrickSet::NONE;
-        while let Some(missed) = self.find_missed_links(&joined[position], name).await?
+        while let Some(missed) = self.find_missed_links(&joined.parents[position], name).await?
             && !missed.lacking.difference(examined).is_empty()
         {
             examined = examined.union(missed.lacking);
-            joined.clear();
+            drop(joined);
             self.heal_missed_links(&missed, (parent, name)).await?;
-            joined = self.join_directories(directories).await?;
+            joined = self.join_directories(directories, None).await?;
         }
         Ok(joined)
     }
 
-    async fn join_directories(self: &Arc<Self>, directories: &[Gfid]) -> Result<Vec<Joined>, Errno> {
-        let mut joined: Vec<Joined> = Vec::new();
-        for directory in directories {
-            let transaction: Joined = self.join(*directory, CONTENTS, Access::Write).await?;
-            self.require_readable(&transaction).await?;
-            joined.push(transaction);
+    async fn join_directories(
+        self: &Arc<Self>,
+        parents: &[Gfid],
+        removed: Option<Gfid>,
+    ) -> Result<Directories, Errno> {
+        let all: BTreeSet<Gfid> = parents.iter().copied().chain(removed).collect();
+        let mut joined: Directories = Directories::default();
+        for directory in all.into_iter().rev() {
+            let transaction: Result<Joined, Errno> = self.join(directory, CONTENTS, Access::Write).await;
+            if parents.contains(&directory) {
+                let transaction: Joined = transaction?;
+                self.require_readable(&transaction).await?;
+                joined.parents.push(transaction);
+            } else {
+                joined.removed = optional(transaction)?;
+            }
         }
         Ok(joined)
     }
@@ -126,12 +157,15 @@ impl DisperseSet {
         original: &Request<'_>,
     ) -> Result<RawReply, Errno> {
         let mut request: Request<'_> = original.clone();
+        let mut removed: Option<Gfid> = None;
         match &mut request {
             // mknod(2) takes type 0 for a regular file.
             Request::MkNod(it) => {
                 self.add_initial_state(&mut it.xdata, matches!(kind(it.mode), 0 | FILE), [0; 2])
             }
             Request::MkDir(it) => self.add_initial_state(&mut it.xdata, false, [0; 2]),
+            Request::RmDir(it) => removed = take_removed_directory(&mut it.xdata),
+            Request::Rename(it) => removed = take_removed_directory(&mut it.xdata),
             _ => {}
         }
         let names: Vec<(Gfid, &[u8])> = match original {
@@ -152,7 +186,8 @@ impl DisperseSet {
         let is_removal: bool = matches!(original, Request::Unlink(_) | Request::RmDir(_));
         let key: fn(&RawReply) -> Result<Gfid, Errno> =
             if is_removal { |_| Ok(Gfid::default()) } else { gfid_in };
-        let Outcome { answers, agreed, .. } = self.change_names(caller, &names, &request, key).await?;
+        let Outcome { answers, agreed, .. } =
+            self.change_names(caller, &names, removed, &request, key).await?;
         let reply: RawReply = answers.take(agreed?)?;
         let Request::Link(link) = original else { return Ok(reply) };
         if agreed? != self.all() {
@@ -170,7 +205,7 @@ impl DisperseSet {
         let mut request: Create<'_> = Create { flags: brick_flags(create.flags), ..create.clone() };
         self.add_initial_state(&mut request.xdata, true, [0; 2]);
         let Outcome { answers, agreed, connected } = self
-            .change_names(caller, &[(create.parent, &create.name)], &Request::Create(request), gfid_in)
+            .change_names(caller, &[(create.parent, &create.name)], None, &Request::Create(request), gfid_in)
             .await?;
         let mut opened: Vec<(usize, Reply<'_, Created>)> = answers.decoded();
         // The descriptors of the bricks that disagree are closed at once.

@@ -236,7 +236,11 @@ impl Volume {
         }
         let domain = &*self.subvolumes[at].name;
         let mut names = vec![old, new];
-        names.extend(target.filter(|target| target.is_directory()).map(|target| (target.gfid, &[][..])));
+        let mut xdata: Dict<'_> = Dict::default();
+        if let Some(removed) = target.filter(|target| target.is_directory()) {
+            names.push((removed.gfid, &[]));
+            self.name_removed_directory(&mut xdata, removed.gfid);
+        }
         names.sort_unstable();
         names.dedup();
         let locks = names.iter().map(|(directory, name)| Lock::Entry { domain, directory: *directory, name });
@@ -252,7 +256,7 @@ impl Volume {
                 new_parent: new.0,
                 old_name: old.1.into(),
                 new_name: new.1.into(),
-                xdata: Dict::default(),
+                xdata: xdata.clone(),
             })
         };
         self.subvolumes[at].transact(caller, change, request).await.map(drop)

@@ -2,6 +2,7 @@
 
 use futures_util::future::join_all;
 use gluster_format::Gfid;
+use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{Request, RmDir};
 use gluster_format::rpc::Caller;
 
@@ -10,6 +11,7 @@ use super::lookup::{ATTEMPTS_MAX, is_complete};
 use super::subvolume_inode::{dht_caller, optional};
 use super::{CTIME, PARENT_TIMES, Volume};
 use crate::Errno;
+use crate::disperse::REMOVED_DIRECTORY;
 use crate::inode::Inode;
 use crate::replicate::{Loc, Lock, LookupResult};
 
@@ -139,13 +141,21 @@ impl Volume {
         self.send_rmdir(caller, at, RmDir { parent, name: name.into(), ..RmDir::default() }, gfid).await
     }
 
+    /// Tells a disperse set, which takes its own locks, which directory a request removes.
+    pub(super) fn name_removed_directory(&self, xdata: &mut Dict<'_>, gfid: Gfid) {
+        if self.dispersal.is_some() {
+            xdata.push(REMOVED_DIRECTORY.as_bytes(), Value::Gfid(gfid));
+        }
+    }
+
     pub(super) async fn send_rmdir(
         &self,
         caller: &Caller<'_>,
         at: usize,
-        request: RmDir<'_>,
+        mut request: RmDir<'_>,
         gfid: Gfid,
     ) -> Result<(), Errno> {
+        self.name_removed_directory(&mut request.xdata, gfid);
         let (parent, name): (Gfid, &[u8]) = (request.parent, &request.name);
         let domain = &*self.subvolumes[at].name;
         let mut change = self.entry_transaction(at, parent, name);

@@ -215,3 +215,9 @@ fn undoing_a_rename_restores_the_directory_that_it_has_replaced() {
         "c0 Mkdir d; cut b2; c0 Mkdir e; on c0>b0 Rename: kill c0; c0 RenameDirectory d e; mend; c1 Stat d",
     );
 }
+
+#[test]
+fn an_rmdir_waits_for_a_creation_in_its_directory() {
+    check(&dispersed(3, 1), "c0 Mkdir d; c1 Mkdir d/d &; c0 Rmdir d");
+    check(&dispersed(3, 1), "c0 Mkdir d; c0 Rmdir d &; c1 Write d/a");
+}
