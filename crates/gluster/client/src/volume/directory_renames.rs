@@ -127,13 +127,17 @@ impl Volume {
         gfid: Gfid,
         RenameIntent { old, new }: RenameIntent<'_>,
     ) -> Result<(), Errno> {
-        let rename = async |at: usize, old: (Gfid, &[u8]), new| {
+        let rename = async |at: usize, old: (Gfid, &[u8]), new: (Gfid, &[u8])| {
             // A reconnect may have dropped our locks, and another client may have finished the rename and
             // reused the name.
             if !self.inode_on(at, gfid).has_name(old.0, old.1).await? {
                 return Ok(());
             }
-            self.rename_at(caller, at, old, new, None).await
+            match self.rename_at(caller, at, old, new, None).await {
+                // A client that has lost its locks has renamed this copy meanwhile.
+                Err(Errno::NOENT) if self.inode_on(at, gfid).has_name(new.0, new.1).await? => Ok(()),
+                renamed => renamed,
+            }
         };
         let epoch = self.transport.epoch();
         let done: Result<(), Errno> =
