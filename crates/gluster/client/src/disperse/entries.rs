@@ -11,7 +11,7 @@ use gluster_format::rpc::Caller;
 
 use super::DisperseSet;
 use super::answers::{Answers, encode};
-use super::claims::CONTENTS;
+use super::claims::{CONTENTS, EVERYTHING};
 use super::eager_lock::{Access, Joined};
 use super::fragment::{self, CONFIG, DATA, SIZE, VERSION, counters};
 use super::lookup::attributes_in;
@@ -125,13 +125,12 @@ impl DisperseSet {
         let all: BTreeSet<Gfid> = parents.iter().copied().chain(removed).collect();
         let mut joined: Directories = Directories::default();
         for directory in all.into_iter().rev() {
-            let transaction: Result<Joined, Errno> = self.join(directory, CONTENTS, Access::Write).await;
             if parents.contains(&directory) {
-                let transaction: Joined = transaction?;
+                let transaction: Joined = self.join(directory, CONTENTS, Access::Write).await?;
                 self.require_readable(&transaction).await?;
                 joined.parents.push(transaction);
             } else {
-                joined.removed = optional(transaction)?;
+                joined.removed = optional(self.join(directory, EVERYTHING, Access::Write).await)?;
             }
         }
         Ok(joined)

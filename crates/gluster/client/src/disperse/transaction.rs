@@ -68,6 +68,8 @@ struct Marks {
     members: [Option<BrickSet>; 2],
     /// A change has an unknown outcome. The dirty mark stays, and the next transaction recovers.
     is_broken: bool,
+    /// The cause is that another client has removed the file.
+    is_removed: bool,
     /// A healer has subtracted the dirty counts that this transaction found.
     is_healed: bool,
 }
@@ -147,7 +149,9 @@ impl Transaction {
 
     /// Gives up after a change that too few bricks have confirmed. Returns `errno`.
     pub fn abandon(&self, errno: Errno) -> Errno {
-        locked(&self.marks).is_broken = true;
+        let marks: &mut Marks = &mut locked(&self.marks);
+        marks.is_broken = true;
+        marks.is_removed |= errno == Errno::STALE && self.found.is_file();
         errno
     }
 
@@ -155,6 +159,7 @@ impl Transaction {
     pub fn require(&self, needed: usize) -> Result<BrickSet, Errno> {
         let is_complete: bool = self.found.unreachable().is_empty() && self.good() == self.found.good();
         match self.good() {
+            _ if locked(&self.marks).is_removed => Err(Errno::STALE),
             _ if self.is_broken() => Err(Errno::NOTCONN),
             good if good.len() >= needed => Ok(good),
             _ => Err(if is_complete { Errno::IO } else { Errno::NOTCONN }),
