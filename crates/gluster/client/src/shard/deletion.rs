@@ -289,7 +289,6 @@ impl Sharding {
             },
             presence if is_gone(presence) => {
                 // A power failure must not bring the file back without its shards.
-
                 self.volume.flush_directory(parent.or(directory.map(|it| it.gfid)).unwrap_or(ROOT)).await?;
                 // The first search can have missed a file that migrated between two replies.
                 if !is_gone(self.volume.presence(file).await?) {
