@@ -19,8 +19,8 @@ use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use gluster_format::Gfid;
 use gluster_format::fop::{EntryLockCommand, Lk, LockCommand, LockKind, LockRange};
+use gluster_format::{Gfid, lock_domain};
 use rustix::io::Errno;
 
 pub use file_access::FileAccess;
@@ -83,6 +83,15 @@ impl InodeLocks {
         let entries: usize = self.entrylks.values().map(Queue::len).sum();
         ranges + entries + self.posix.all().count()
     }
+}
+
+/// The name under which `queues` has the locks of `domain`.
+fn key_of<'a, L>(queues: &'a HashMap<Vec<u8>, Queue<L>>, domain: &'a [u8]) -> &'a [u8] {
+    queues.keys().find(|key| lock_domain::is_same(key, domain)).map_or(domain, Vec::as_slice)
+}
+
+fn queue_of<'a, L>(queues: &'a mut HashMap<Vec<u8>, Queue<L>>, domain: &[u8]) -> &'a mut Queue<L> {
+    queues.entry(key_of(queues, domain).to_vec()).or_default()
 }
 
 #[derive(Debug, Default)]
@@ -156,7 +165,7 @@ impl Locks {
         }
         let claim = LockRequest { domain: &domain, ..claim };
         self.with_inode(gfid, client, is_acquiring, |inode| {
-            let queue = inode.inodelks.entry(domain.clone()).or_default();
+            let queue = queue_of(&mut inode.inodelks, &domain);
             if is_acquiring {
                 queue.acquire(lock, command == LockCommand::SetWait, claim)
             } else {
@@ -173,7 +182,7 @@ impl Locks {
         let (gfid, client, is_acquiring) =
             (claim.gfid, claim.owner.client, command != EntryLockCommand::Unlock);
         self.with_inode(gfid, client, is_acquiring, |inode| {
-            let queue = inode.entrylks.entry(claim.domain.to_vec()).or_default();
+            let queue = queue_of(&mut inode.entrylks, claim.domain);
             if is_acquiring {
                 queue.acquire(lock, command == EntryLockCommand::Lock, claim)
             } else {
@@ -292,7 +301,7 @@ impl Locks {
         let table = self.table();
         let Some(inode) = table.inodes.get(gfid) else { return 0 };
         match domain {
-            Some(domain) => inode.inodelks.get(domain).map_or(0, Queue::len),
+            Some(domain) => inode.inodelks.get(key_of(&inode.inodelks, domain)).map_or(0, Queue::len),
             None => inode.inodelks.values().map(Queue::len).max().unwrap_or(0),
         }
     }

@@ -13,6 +13,7 @@ pub mod fop;
 pub mod handshake;
 pub mod iatt;
 pub mod lease;
+pub mod lock_domain;
 mod malformed;
 pub mod management;
 pub mod program;

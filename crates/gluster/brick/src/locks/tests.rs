@@ -55,6 +55,23 @@ fn metadata_locks_do_not_conflict_with_data_locks() {
 }
 
 #[test]
+fn locks_conflict_after_their_replica_set_is_renumbered() {
+    let (locks, done) = (Locks::default(), Ok(LockResult::Done(Vec::new())));
+    let old = || LockRequest { domain: b"v-replicate-1", ..claim(1) };
+    let new = || LockRequest { domain: b"v-replicate-0", ..claim(2) };
+    let [lock, unlock] = [LockKind::Write, LockKind::Unlock]
+        .map(|kind| LockRange { kind: kind as u32, ..LockRange::default() });
+    let waits = LockCommand::SetWait as u32;
+    assert_eq!(locks.inodelk(old(), &lock, waits), done);
+    assert!(matches!(locks.inodelk(new(), &lock, waits), Ok(LockResult::Blocked(_))));
+    assert_eq!([old(), new()].map(|it| locks.inodelk_count(&ROOT, Some(it.domain))), [2, 2]);
+    assert_eq!(locks.inodelk(old(), &unlock, waits), Ok(LockResult::Done(vec![new().pending_reply])));
+    assert_eq!(locks.inodelk(new(), &unlock, waits), done);
+    assert_eq!(locks.entrylk(old(), b"f", EntryLockCommand::TryLock as u32), done);
+    assert!(matches!(locks.entrylk(new(), b"f", EntryLockCommand::TryLock as u32), Ok(LockResult::Busy(_))));
+}
+
+#[test]
 fn an_interrupt_cancels_only_blocked_requests() {
     let locks = Locks::default();
     let range = LockRange { kind: LockKind::Write as u32, ..LockRange::default() };

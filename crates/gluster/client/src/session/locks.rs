@@ -2,10 +2,10 @@
 //! lock that conflicts with none of ours is granted locally. The brick learns of it only if the delegation
 //! ends first.
 
-use gluster_format::Gfid;
 use gluster_format::fop::{EntryLockCommand, LockKind, LockRange, Request};
 use gluster_format::lease::Deferred;
 use gluster_format::rpc::Caller;
+use gluster_format::{Gfid, lock_domain};
 use rustc_hash::FxHashMap;
 
 use crate::replicate::METADATA_START;
@@ -68,7 +68,7 @@ impl LockRequest {
             _ => false,
         };
         overlaps
-            && self.key.domain == other.key.domain
+            && lock_domain::is_same(&self.key.domain, &other.key.domain)
             && (self.kind, other.kind) != (LockKind::Read, LockKind::Read)
     }
 }
