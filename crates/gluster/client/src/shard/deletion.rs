@@ -278,7 +278,7 @@ impl Sharding {
                 Some(Survivor::Locked(locked)) => {
                     let beyond: Range<u64> = locked.base.geometry.shards().end..geometry.shards().end;
                     self.volume.check_file_lock(&locked.lock)?;
-                    let removed: Removed = self.remove_healed_shards(file, beyond).await?;
+                    let removed: Removed = self.remove_healed_shards(file, beyond, &locked.lock).await?;
 
                     // Self-heal may yet choose the smaller size that some replica records.
                     let is_final: bool = locked.base.geometry.agreed_size == locked.base.geometry.size;

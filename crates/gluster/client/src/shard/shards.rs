@@ -15,7 +15,7 @@ use rustc_hash::FxBuildHasher;
 use super::format::{InternalDirectory, SHARD_DIRECTORY, marker_name, shard_name};
 use super::{ShardedFile, Sharding, locked};
 use crate::inode::{FILE, Inode};
-use crate::volume::{DataChange, optional};
+use crate::volume::{DataChange, FileLock, optional};
 use crate::{Errno, LogicalTime, Volume};
 
 /// How often an operation restarts because another client has created or removed a shard.
@@ -198,17 +198,27 @@ impl Sharding {
 
     /// Removes the shards with indices in `range` of a file that is gone.
     pub(super) async fn remove_shards(&self, file: Gfid, range: Range<u64>) -> Result<Removed, Errno> {
-        self.remove_range(file, range, false).await
+        self.remove_range(file, range, None).await
     }
 
     /// Removes the shards with indices in `range` of a file that stays, except those that need healing. If the
     /// removal of such a shard were interrupted, it could take the good copies and leave a stale one.
-    pub(super) async fn remove_healed_shards(&self, file: Gfid, range: Range<u64>) -> Result<Removed, Errno> {
-        self.remove_range(file, range, true).await
+    pub(super) async fn remove_healed_shards(
+        &self,
+        file: Gfid,
+        range: Range<u64>,
+        size_lock: &FileLock<'_>,
+    ) -> Result<Removed, Errno> {
+        self.remove_range(file, range, Some(size_lock)).await
     }
 
     /// The removal is durable on return, so the size or marker that leads to the shards can go.
-    async fn remove_range(&self, file: Gfid, range: Range<u64>, only_healed: bool) -> Result<Removed, Errno> {
+    async fn remove_range(
+        &self,
+        file: Gfid,
+        range: Range<u64>,
+        size_lock: Option<&FileLock<'_>>,
+    ) -> Result<Removed, Errno> {
         let mut total: Removed = Removed::default();
         for _ in 0..ATTEMPTS_MAX {
             let epoch: u64 = self.volume.transport().epoch();
@@ -221,7 +231,7 @@ impl Sharding {
             total.kept.clear();
             for batch in self.candidates(file, range.clone()).await?.rchunks(self.options.deletion_rate.get())
             {
-                let removals = batch.iter().map(|index| self.remove_shard(file, *index, only_healed));
+                let removals = batch.iter().map(|index| self.remove_shard(file, *index, size_lock));
                 for Removed { blocks, gone, kept } in all(join_all(removals).await)? {
                     total.blocks = total.blocks.saturating_add(blocks);
                     total.gone.extend(gone);
@@ -251,7 +261,12 @@ impl Sharding {
         Ok(self.volume.transport().epoch() == epoch)
     }
 
-    async fn remove_shard(&self, file: Gfid, index: u64, only_healed: bool) -> Result<Removed, Errno> {
+    async fn remove_shard(
+        &self,
+        file: Gfid,
+        index: u64,
+        size_lock: Option<&FileLock<'_>>,
+    ) -> Result<Removed, Errno> {
         locked(&self.cache).shards.pop(&(file, index));
         let Some((shard, attributes)) = self.lookup_shard(file, index).await? else {
             return Ok(Removed::default());
@@ -262,8 +277,12 @@ impl Sharding {
 
         // The post-op would fail once the shard is gone.
         self.volume.release_eager_lock_of(&shard).await;
-        if only_healed && optional(Box::pin(self.is_durably_healed(&shard)).await)? == Some(false) {
-            return Ok(Removed { kept: vec![index], ..Removed::default() });
+        if let Some(size_lock) = size_lock {
+            if optional(Box::pin(self.is_durably_healed(&shard)).await)? == Some(false) {
+                return Ok(Removed { kept: vec![index], ..Removed::default() });
+            }
+            // Without the lock, the shard may hold what another client has written since.
+            self.volume.check_file_lock(size_lock)?;
         }
         let removed =
             self.volume.unlink(&Caller::default(), &directory, shard_name(file, index).as_bytes()).await;

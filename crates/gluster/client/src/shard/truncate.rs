@@ -87,10 +87,11 @@ impl ShardedFile<'_> {
         let old: Geometry = locked.base.geometry;
         let beyond: Range<u64> = size.div_ceil(old.block_size).max(1)..old.shards().end;
         if !beyond.is_empty() {
-            Box::pin(self.discard_shards(caller, old, beyond)).await?;
+            Box::pin(self.discard_shards(caller, locked, beyond)).await?;
         }
         let (index, length): (u64, u64) = (size / old.block_size, size % old.block_size);
         if index == 0 || length > 0 {
+            self.volume.check_file_lock(&locked.lock)?;
             self.cut_block(caller, index, length).await?;
         }
         self.volume.check_file_lock(&locked.lock)
@@ -107,20 +108,22 @@ impl ShardedFile<'_> {
     async fn discard_shards(
         &self,
         caller: &Caller<'_>,
-        old: Geometry,
+        locked: &SizeLock<'_>,
         range: Range<u64>,
     ) -> Result<(), Errno> {
         self.state.note_removals();
         let epoch: u64 = self.volume.transport().epoch();
-        let Removed { blocks, kept, .. } = self.sharding.remove_healed_shards(self.inode.gfid, range).await?;
+        let Removed { blocks, kept, .. } =
+            self.sharding.remove_healed_shards(self.inode.gfid, range, &locked.lock).await?;
         self.state.delay(Delayed { blocks: (blocks as i64).wrapping_neg(), mtime: None });
         // A disconnected brick may have a shard whose creation was interrupted.
         if kept.is_empty() && self.volume.has_had_all_bricks_since(epoch) {
             return Ok(());
         }
-        self.sharding.mark(self.inode, old).await?;
+        self.sharding.mark(self.inode, locked.base.geometry).await?;
         self.sharding.wake_deleter();
         for batch in kept.chunks(PARALLEL_MAX) {
+            self.volume.check_file_lock(&locked.lock)?;
             all(join_all(batch.iter().map(|index| self.cut_block(caller, *index, 0))).await)?;
         }
         Ok(())
