@@ -8,6 +8,7 @@ use gluster_format::fop::{
     OpenDir, OpenedFd, PrePost, RChecksum, Read, ReadLink, ReadReply, Seek, SeekOffset, Stat, Target,
     Truncate, Write, ZeroFill,
 };
+use gluster_format::iatt::Iatt;
 use gluster_format::rpc::{ATIME, CTIME, CallTime, MTIME};
 use gluster_format::{Gfid, fop};
 use rustix::fs::{FallocateFlags, OFlags, SeekFrom};
@@ -244,9 +245,15 @@ impl Brick {
         let fd = self.descriptor(call, fd, &gfid, OFlags::RDWR)?;
         let object = Object::Open(Arc::clone(&fd));
         let _write_guard = self.write_locks.lock_if_needed(&gfid, request_xdata);
-        self.with_pre_post(call, &object, gfid, || {
+        // GlusterFS 11 returns no pre-op attributes here, and its client needs equal replies from a disperse set.
+        let omits_pre: bool = self.policy().is_release_11 && object.xattr("trusted.ec.config")?.is_some();
+        let mut done: Success<PrePost> = self.with_pre_post(call, &object, gfid, || {
             fd.allocate(flags, offset, size).inspect_err(|errno| self.notice_full_disk(*errno))
-        })
+        })?;
+        if omits_pre {
+            done.body.pre = Iatt::default();
+        }
+        Ok(done)
     }
 
     /// Handles COPY_FILE_RANGE. The reply holds the source's attributes, then the target's pre-op and post-op

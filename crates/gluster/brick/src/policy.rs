@@ -19,6 +19,8 @@ pub struct Policy {
     pub is_arbiter: bool,
     /// The volfile has `features/thin-arbiter`, so the brick stores only which replica is stale.
     pub is_thin_arbiter: bool,
+    /// The volfile has `features/simple-quota`, so the other bricks of the set may be GlusterFS 11's.
+    pub is_release_11: bool,
     /// `read-only`: modifying requests fail with EROFS.
     pub is_read_only: bool,
     /// `worm`: existing files cannot be opened for writing, renamed or deleted.
@@ -71,6 +73,7 @@ impl Default for Policy {
         Self {
             is_arbiter: false,
             is_thin_arbiter: false,
+            is_release_11: false,
             is_read_only: false,
             is_worm: false,
             reserve: Reserve::Percent(1.0),

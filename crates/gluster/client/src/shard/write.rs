@@ -50,7 +50,16 @@ impl BlockOperation for BlockChange<'_> {
         caller: &Caller<'_>,
         target: DataTarget<'_>,
     ) -> Result<PrePost, Errno> {
-        volume.change_data(caller, target, self.change, true).await
+        if !matches!(self.change, DataChange::Allocate { .. }) {
+            return volume.change_data(caller, target, self.change, true).await;
+        }
+        let blocks: u64 = Box::pin(volume.inspect(target.0)).await?.attributes.blocks;
+        let mut done: PrePost = Box::pin(volume.change_data(caller, target, self.change, true)).await?;
+        // GlusterFS 11's bricks return no pre-op attributes for these operations.
+        if done.pre.gfid != done.post.gfid {
+            done.pre.blocks = blocks;
+        }
+        Ok(done)
     }
 
     fn shows_removal(done: &PrePost) -> bool {

@@ -191,6 +191,7 @@ fn policy(volumes: &[Volume]) -> Result<Policy, VolfileError> {
     Ok(Policy {
         is_arbiter: volumes.iter().any(|volume| volume.kind == "features/arbiter"),
         is_thin_arbiter: volumes.iter().any(|volume| volume.kind == THIN_ARBITER),
+        is_release_11: volumes.iter().any(|volume| volume.kind == "features/simple-quota"),
         is_read_only: is_on("features/read-only", "read-only").unwrap_or(defaults.is_read_only),
         is_worm: is_on("features/worm", "worm").unwrap_or(defaults.is_worm),
         reserve: get(POSIX, "reserve").and_then(reserve).unwrap_or(defaults.reserve),

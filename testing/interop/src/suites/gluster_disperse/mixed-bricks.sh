@@ -1,4 +1,5 @@
 # Every second brick is GlusterFS's, as during a takeover. GlusterFS's client treats a brick as bad if its reply differs from the others'.
+if glusterfs --version | grep '^glusterfs 11' >/dev/null; then volume set all cluster.op-version 110000; fi
 create
 for number in $(seq 1 2 $((count - 1))); do await gluster hand-back $host:/srv/b$number force; done
 await are_online
