@@ -16,8 +16,10 @@ for maker in ours theirs; do
     sleep 2
     start_healer $maker
     version() { getfattr --absolute-names --only-values -n trusted.ec.version /srv/b$1/records | od -An -N8 -tx8; }
-    # GlusterFS's healer unlocks the file between data and metadata. A write in that gap takes another crawl.
+    # GlusterFS's healer unlocks the file between data and metadata. A write in that gap takes another crawl, so
+    # writers that never pause can keep it from finishing.
     crawl_again() {
+        if [ $maker = theirs ] && [ $SECONDS -ge $((started + 20)) ]; then touch /mnt/log{0,1}.slow; fi
         if [ $maker = $servers ]; then
             volume heal v
         elif [ $maker = theirs ] && [ $SECONDS -ge $((crawled + 4)) ]; then
@@ -27,7 +29,7 @@ for maker in ours theirs; do
         fi
     }
     has_caught_up() { [ "$(version 0)" = "$(version 1)" ] || { crawl_again; false; }; }
-    crawled=$SECONDS
+    started=$SECONDS crawled=$SECONDS
     await has_caught_up
     touch /mnt/log{0,1}.stop
     for writer in $writers; do wait $writer; done

@@ -12,6 +12,6 @@ for case in "$here"/case-*.sh; do
     if grep 'command not found' /mnt/ours.out; then false; fi
     if grep -avxF -f /mnt/theirs.out -f /mnt/local.out /mnt/ours.out; then echo "in $name"; false; fi
 done
-# GlusterFS's client leaves its file of the fallocate case marked.
-rm /mnt/theirs/case-fallocate-theirs/f
+# GlusterFS's client leaves a file marked after a failed fallocate, and in release 11 after a failed seek.
+rm /mnt/theirs/case-{fallocate,sparse}-theirs/f
 await is_healed

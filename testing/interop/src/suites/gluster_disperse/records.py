@@ -1,12 +1,14 @@
 """Overwrites and appends numbered records, which straddle stripes, and checks them afterwards.
 
-records.py write FILE LOG FIRST STEP: writes until LOG.stop exists, to every STEP-th slot from FIRST on.
+records.py write FILE LOG FIRST STEP: writes until LOG.stop exists, to every STEP-th slot from FIRST on. It pauses
+between writes once LOG.slow exists.
 records.py check FILE LOG…: each slot must have its last acknowledged record, or one that was in flight.
 """
 
 import os
 import random
 import sys
+import time
 
 BYTES, SLOTS = 1500, 2000
 
@@ -21,6 +23,8 @@ def write(path: str, log_path: str, first: int, step: int) -> None:
         for number in range(1, sys.maxsize):
             if os.path.exists(log_path + ".stop"):
                 return os.close(fd)
+            if os.path.exists(log_path + ".slow"):
+                time.sleep(0.1)
             slot = rng.randrange(first, min(SLOTS, first + step * number), step)
             print(slot, number, "begun", file=log)
             assert os.pwrite(fd, record(slot, number), slot * BYTES) == BYTES

@@ -114,7 +114,7 @@ is_healed() {
         gfid=${entry##*/}
         handle=${entry%/indices/*}/${gfid:0:2}/${gfid:2:2}/$gfid
         if [ -h $handle ] || [ -e $handle ]; then
-            echo "$entry is marked: $(readlink $handle || find ${entry%/.glusterfs/*} -samefile $handle)"
+            echo "$entry is marked: $(readlink $handle || find ${entry%/.glusterfs/*} -inum $(stat -c %i $handle))"
             getfattr -d -m trusted.ec -e hex --absolute-names /srv/b*/.glusterfs/${handle#*/.glusterfs/} || true
             return 1
         fi
