@@ -344,6 +344,13 @@ impl Brick {
             rename().inspect_err(|_| _ = object.remove_xattr(&key))?;
         }
         let mut xdata = Dict::default();
+        // GlusterFS 11 adds this unasked, and its client needs equal replies from a disperse set.
+        if let Some((stat, victim)) = victim.as_ref().filter(|_| self.policy().is_release_11) {
+            xdata.push(
+                BLOCK_COUNT.as_bytes(),
+                Value::Int(attributes::iatt(*victim, stat, None).blocks as i64),
+            );
+        }
         if let Some((stat, victim)) = victim.filter(|_| !is_same) {
             self.after_replace(&new, &request.new_name, &stat, victim)?;
             if request.xdata.contains(LINK_COUNT) {

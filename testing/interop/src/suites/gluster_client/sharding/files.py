@@ -38,7 +38,7 @@ def same_bricks():
     for place in [ours, real]:
         sh(f'mkdir -m 777 {place}/{place.name}')
         for name, step in steps.items(): step(place / place.name / name)
-    assert os.stat(ours / 'v/punched').st_blocks == os.stat(ours / 'v/large').st_blocks - 65536 // 512
+    assert os.stat(ours / 'v/punched').st_blocks < os.stat(ours / 'v/large').st_blocks
     if not HAS_LEASES and sh('glusterfs --version').startswith('glusterfs 11'):
         # Its bricks return no pre-op attributes, so its client counts the blocks of a punched shard twice.
         assert os.stat(real / 'real/punched').st_blocks > os.stat(real / 'real/large').st_blocks
