@@ -55,7 +55,7 @@ pub struct Connection<S> {
     /// Total bytes received, including record marks.
     received: AtomicU64,
     sent: AtomicU64,
-    /// The number of references to this connection: one for each running RPC call, and one while it is open.
+    /// The number of references to this connection: one for each thread that serves it, and one while it is open.
     /// The service is told of the disconnect when the last is dropped.
     pub(super) refs: AtomicU32,
 }

@@ -223,6 +223,12 @@ impl<S: Service> Server<S> {
         if connection.flush() && !has_ended {
             return;
         }
+        // Taken before the read. Another thread may see the end of the stream right after it, and the client's locks must
+        // outlast its last call.
+        let retain = |refs: u32| (refs > 0).then_some(refs + 1);
+        if connection.refs.fetch_update(Ordering::AcqRel, Ordering::Acquire, retain).is_err() {
+            return;
+        }
         match connection.receive(spare, has_ended, S::UNIDENTIFIED_RECORD_BYTES_MAX) {
             Received::Nothing => {}
             Received::End(why) => {
@@ -236,7 +242,6 @@ impl<S: Service> Server<S> {
                 self.disconnect(&connection);
             }
             Received::Record(record, has_more) => {
-                connection.refs.fetch_add(1, Ordering::AcqRel);
                 if has_more {
                     // Re-arming raises a new event, so another thread reads the next record while this one
                     // executes the call. It fails harmlessly if the connection has been closed.
@@ -244,10 +249,10 @@ impl<S: Service> Server<S> {
                         epoll::modify(&self.epoll, &*connection, EventData::new_u64(id), CONNECTION_EVENTS);
                 }
                 self.execute(&connection, &record);
-                self.release(&connection);
                 *spare = record;
             }
         }
+        self.release(&connection);
     }
 
     fn execute(&self, connection: &Arc<Connection<S::Session>>, record: &[u8]) {
