@@ -16,6 +16,8 @@ pub const SCENARIOS: &[Scenario<GlusterContext>] = &[
     scenario("leases-evicted", false, |_| check(Lockstep, "small_caches")),
     scenario("renames-over-files", false, |_| check(GlusterFs, "renames_over_files")),
     scenario("renames-over-files-on-ours", false, |_| check(Lockstep, "renames_over_files")),
+    scenario("link-files-differ", false, |_| link_files_differ(GlusterFs)),
+    scenario("link-files-differ-on-ours", false, |_| link_files_differ(Lockstep)),
     scenario("leases-outlast-timeouts", false, |_| check(Lockstep, "leases_outlast_timeouts")),
     scenario("mount-from-fstab", false, |_| check(GlusterFs, "fstab")),
     scenario("mount-from-fstab-on-ours", false, |_| check(Lockstep, "fstab")),
@@ -100,6 +102,29 @@ pub fn call(pool: &Pool, function: &str) -> anyhow::Result<()> {
 
 fn check(servers: Implementation, function: &str) -> anyhow::Result<()> {
     call(&start_pool(&[servers; 2])?, function)
+}
+
+/// A rename that is interrupted between two replicas leaves link files with different gfids under one name.
+fn link_files_differ(servers: Implementation) -> anyhow::Result<()> {
+    let pool: Pool = start_pool(&[servers; 2])?;
+    pool.mount("v", Lockstep)?;
+    pool.run_at_client("set -e; for n in $(seq 100 163); do echo $n > /mnt/v/a$n; mv /mnt/v/a$n /mnt/v/b$n; done; umount /mnt/v")?;
+    for (server, pattern) in ["b*[0-4]", "b*[5-9]"].into_iter().enumerate() {
+        pool.run(
+            server,
+            &format!(
+                "set -e; links=$(find /srv/b? -maxdepth 1 -name '{pattern}' -perm 1000); test -n \"$links\"
+            for link in $links; do
+                cp -a $link /srv/stale; find $(dirname $link) -samefile $link -delete; mv /srv/stale $link
+                gfid=$(cat /proc/sys/kernel/random/uuid); setfattr -n trusted.gfid -v 0x$(echo $gfid | tr -d -) $link
+                handles=$(dirname $link)/.glusterfs/$(echo $gfid | cut -c1-2,3-4 --output-delimiter=/)
+                mkdir -p $handles; ln $link $handles/$gfid
+            done"
+            ),
+        )?;
+    }
+    pool.mount("v", Lockstep)?;
+    pool.run_at_client("set -e; for n in $(seq 100 163); do grep -qx $n /mnt/v/b$n; done").map(drop)
 }
 
 /// Checks that `auth.allow` can grant the client one subdirectory, and later revoke it.

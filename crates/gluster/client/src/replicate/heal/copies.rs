@@ -11,7 +11,8 @@ use super::locked;
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::inode::kind;
-use crate::replicate::{DIRTY, Loc, Replicate, TransactionType};
+use crate::layout::LINK;
+use crate::replicate::{DIRTY, Loc, Replicate, TransactionType, is_link};
 use crate::transport::RawReply;
 
 /// One brick's copy of an inode, as a healer's LOOKUP reports it.
@@ -42,6 +43,11 @@ impl BrickCopy {
 
     pub const fn kind(&self) -> u32 {
         kind(self.attributes.mode)
+    }
+
+    /// Whether this is a DHT link file that holds no data of a migration.
+    pub fn is_empty_link_file(&self) -> bool {
+        is_link(&self.attributes) && self.attributes.size == 0 && self.xattrs.contains_key(LINK.as_bytes())
     }
 
     pub const fn mode_and_owner(&self) -> (u32, u32, u32) {

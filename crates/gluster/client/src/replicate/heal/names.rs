@@ -323,7 +323,9 @@ impl Replicate {
         // names was acknowledged.
         let is_unacknowledged = 2 * self.quorum_count() > self.replica_count()
             && !self.direction(parent, TransactionType::Entry).sources.is_empty();
-        if is_unacknowledged && resolution.is_none() {
+        // A client died while it replaced a link file. Either will do, because lookups repair a stale one.
+        let are_link_files: bool = copies.iter().all(|(_, other)| other.is_empty_link_file());
+        if (is_unacknowledged || are_link_files) && resolution.is_none() {
             return Ok(Some(first));
         }
         // Sizes and times must not decide between a file and a directory tree.
