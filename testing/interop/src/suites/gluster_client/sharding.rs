@@ -10,7 +10,6 @@ use crate::lockstep;
 use crate::scenario::{Need, Scenario};
 use crate::suites::gluster_servers::Implementation::{self, GlusterFs, Lockstep};
 use crate::suites::gluster_servers::cases::{self, Volumes};
-use crate::suites::gluster_servers::version;
 use crate::suites::gluster_servers::volume::{Setup, Volume};
 use crate::suites::gluster_servers::{GlusterContext, Pool};
 
@@ -71,9 +70,6 @@ const LARGER_FILES: [(&str, &str); 2] = [
     ("os.pwrite(f, b'x', 1 << 62) File too large", "os.pwrite(f, b'x', 1 << 62) 1"),
 ];
 
-/// In `sparse`, du(1) counts the block in which ext4 keeps a shard's xattrs on GlusterFS 11's bricks.
-const XATTR_BLOCK: (&str, &str) = ("equal\n12\n", "equal\n16\n");
-
 /// Compares a sharded volume with GlusterFS's unsharded one, because sharding must not show. GlusterFS's sharded
 /// volume is no reference: it loses an unlinked open file, lacks SEEK_HOLE, and hangs in a write at offset 2^62.
 fn posix_cases(servers: Implementation) -> anyhow::Result<()> {
@@ -82,10 +78,8 @@ fn posix_cases(servers: Implementation) -> anyhow::Result<()> {
         Volume::start_with(&[servers; 2], Setup { options, is_bare: true, ..ours() })?,
         Volume::start_with(&[GlusterFs; 2], Setup { is_bare: true, ..Setup::default() })?,
     );
-    let mut differences: Vec<(&str, &str)> = LARGER_FILES.to_vec();
-    differences.extend((servers == GlusterFs && version::major()? >= 11).then_some(XATTR_BLOCK));
     let compare = |(name, script): &(&str, &str)| {
-        volumes.compare_with(name, script, &differences).context(name.to_string()).err()
+        volumes.compare_with(name, script, &LARGER_FILES).context(name.to_string()).err()
     };
     // `fallocate` fills the bricks with shards, which are deleted in the background.
     let mut scripts: Vec<(&str, &str)> = cases::SCRIPTS.to_vec();
