@@ -145,9 +145,11 @@ impl Sharding {
             Err(Errno::NOENT) => {
                 match self.volume.mkdir_as(root, parent, wanted.name, (0o755, 0), wanted.gfid).await {
                     Err(Errno::EXIST) => self.volume.lookup(root, parent, wanted.name).await,
-                    // Every file depends on the directory, and no application's fsync may cover its creation.
-                    Ok(made) => self.volume.sync_directory(parent).await.map(|()| made),
-                    failed => failed,
+                    // Markers must be durable. As with GlusterFS, writes flush nothing: a lookup restores a lost `/.shard`.
+                    Ok(made) if parent.gfid != ROOT => {
+                        self.volume.sync_directory(parent).await.map(|()| made)
+                    }
+                    other => other,
                 }
             }
             found => found,

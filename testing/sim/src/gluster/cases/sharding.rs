@@ -191,3 +191,15 @@ fn a_marker_outlasts_the_remnant_of_a_dispersed_file() {
         "c0 Write a w1; cut b2; c0 Write a w0; mend; on c0>b0 Unlink #0/a: kill c0; c0 Unlink a; c0 Write b p",
     );
 }
+
+#[test]
+fn a_shard_directory_that_a_power_cut_has_undone_is_restored() {
+    for replication in [Replication::Three, Replication::Dispersed(2, 1)] {
+        for script in [
+            "c0 Write a w0; sync; on c0>b1 MkNod: power b0, cut b1; c0 Write a w1; mend; c0 Write a w1 w2 r !",
+            "c0 Write a w0; sync; c0 Write a w1; power b0; power b1; c0 Write b w1 s r !",
+        ] {
+            check(&sharded(1, replication), script);
+        }
+    }
+}
