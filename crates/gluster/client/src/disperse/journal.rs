@@ -88,6 +88,12 @@ impl Journal {
         self.torn.iter().any(|torn| overlap(torn, stripes))
     }
 
+    /// The torn parts of `stripes`, counted from its start.
+    pub fn torn_within(&self, stripes: &Range<u64>) -> Vec<Range<u64>> {
+        let clip = |stripe: u64| stripe.clamp(stripes.start, stripes.end) - stripes.start;
+        self.torn.iter().map(|torn| clip(torn.start)..clip(torn.end)).filter(|it| !it.is_empty()).collect()
+    }
+
     pub fn add_torn(&mut self, stripes: Range<u64>) {
         self.torn.push(stripes);
         self.torn.sort_by_key(|torn| torn.start);
@@ -182,5 +188,7 @@ mod tests {
         assert!(stripes.iter().all(|stripe| journal.is_torn(&(*stripe..stripe + 1))));
         journal.remove_torn(&(1..19_602));
         assert_eq!(journal.torn(), [0..1, 19_602..19_603]);
+        journal.add_torn(5..9);
+        assert_eq!(journal.torn_within(&(7..20_000)), [0..2, 19_595..19_596]);
     }
 }

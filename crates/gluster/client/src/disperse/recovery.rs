@@ -53,13 +53,19 @@ impl DisperseSet {
         // A healer cannot know what the write has done to its sinks.
         transaction.drop_bricks(transaction.found().healing());
         self.prepare(transaction, Change::Data).await?;
-        for (verdict, fetched, is_new) in &verdicts {
+        for (verdict, fetched, is_new) in &mut verdicts {
+            let count: u64 = verdict.data.len() as u64 / self.stripe_bytes();
+            let stripes: Range<u64> = verdict.first..verdict.first + count;
+            if !*is_new {
+                // A torn stripe has no old data. Fragments rebuilt from the others would make garbage look whole.
+                verdict.torn.extend(transaction.contents().journal.torn_within(&stripes));
+                verdict.torn.sort_by_key(|torn| torn.start);
+            }
             let (rewritten, _) =
                 self.rewrite_fragments(transaction, verdict, &fetched.fragments(), fetched.require(0)?).await;
             self.confirm(transaction, Change::Data, rewritten).await?;
             if *is_new {
-                let count: u64 = verdict.data.len() as u64 / self.stripe_bytes();
-                transaction.contents().journal.remove_torn(&(verdict.first..verdict.first + count));
+                transaction.contents().journal.remove_torn(&stripes);
             }
             self.record_torn(transaction, verdict).await;
         }

@@ -95,7 +95,8 @@ impl DisperseSet {
             .collect()
     }
 
-    /// Gives `changed` the stripes that `unchanged` have. Returns whether that has succeeded on all.
+    /// Gives `changed` the stripes that `unchanged` have, except the torn ones, which would then look whole. Returns
+    /// whether that has succeeded on all.
     pub(super) async fn restore_from(
         &self,
         transaction: &Transaction,
@@ -103,11 +104,18 @@ impl DisperseSet {
         stripes: &Range<u64>,
         changed: BrickSet,
     ) -> bool {
-        let fetched: Fetched = self.fetch_own(transaction, unchanged, stripes).await;
-        let mut data: Vec<u8> = Vec::new();
-        fetched.require(self.data_bricks()).is_ok()
-            && stripes::decode(self.code(), &fetched.fragments(), false, &mut data).torn.is_empty()
-            && self.rewrite(transaction, stripes.start, &data, changed).await == changed
+        let is_whole = |stripe: &u64| !transaction.contents().journal.is_torn(&(*stripe..stripe + 1));
+        for run in stripes::runs(stripes.clone().filter(is_whole)) {
+            let fetched: Fetched = self.fetch_own(transaction, unchanged, &run).await;
+            let mut data: Vec<u8> = Vec::new();
+            if fetched.require(self.data_bricks()).is_err()
+                || !stripes::decode(self.code(), &fetched.fragments(), false, &mut data).torn.is_empty()
+                || self.rewrite(transaction, run.start, &data, changed).await != changed
+            {
+                return false;
+            }
+        }
+        true
     }
 
     pub(super) async fn fetch_own(
@@ -183,12 +191,7 @@ impl DisperseSet {
         let (fragments, mut data): (Vec<(usize, &[u8])>, Vec<u8>) = (fetched.fragments(), Vec::new());
         let Findings { wrong, mut torn } =
             stripes::decode(self.code(), &fragments, transaction.found().is_clean(), &mut data);
-        let clip = |it: &Range<u64>| {
-            it.start.max(stripes.start) - stripes.start
-                ..it.end.clamp(stripes.start, stripes.end) - stripes.start
-        };
-        let known: Vec<Range<u64>> =
-            transaction.contents().journal.torn().iter().map(clip).filter(|it| !it.is_empty()).collect();
+        let known: Vec<Range<u64>> = transaction.contents().journal.torn_within(&stripes);
         if read.len() == self.data_bricks() {
             // Without a spare fragment, any stripe seems to be whole.
             torn.clone_from(&known);

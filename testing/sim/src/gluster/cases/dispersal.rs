@@ -221,3 +221,13 @@ fn an_rmdir_waits_for_a_creation_in_its_directory() {
     check(&dispersed(3, 1), "c0 Mkdir d; c1 Mkdir d/d &; c0 Rmdir d");
     check(&dispersed(3, 1), "c0 Mkdir d; c0 Rmdir d &; c1 Write d/a");
 }
+
+#[test]
+fn a_torn_stripe_stays_torn_when_its_overwrite_is_rolled_back() {
+    check(
+        &dispersed(3, 2),
+        "c0 Write a w0 s; on c0>b0 Write: kill c0; c0 Write a w0; on c1>b4 FSetXattr: kill c1; c1 Write a w0
+         c2 heal b0; c0 Read a; on c0>b1 Write: kill c0; c0 Write a w0; on c1>b3 FSetXattr: kill c1; c1 Write a w0
+         c2 heal b0; c0 Read a; on c0>b2 FSetXattr: kill c0; c0 Write a w0; on c1>b0 FSetXattr: kill c1; c1 Write a w0",
+    );
+}
