@@ -81,6 +81,8 @@ impl Preference {
 pub(crate) struct DhtOptions {
     /// The name of the translator.
     pub name: String,
+    /// The graph has no DHT translator, as in a mount of one subvolume with `volume-name=`.
+    pub is_absent: bool,
     pub hash: Arc<NameHash>,
     /// For each subvolume, whether `remove-brick` is draining it (`decommissioned-bricks`).
     pub is_decommissioned: Vec<bool>,
@@ -118,6 +120,7 @@ impl DhtOptions {
         let spread = option("directory-layout-spread").and_then(|count| count.parse().ok());
         Self {
             name: graph.distribute.name.clone(),
+            is_absent: graph.distribute.name.is_empty(),
             hash: Arc::clone(&graph.hash),
             is_decommissioned: graph.subvolumes.iter().map(is_leaving).collect(),
             is_weighted: is_on("weighted-rebalance", true),

@@ -161,6 +161,9 @@ impl Layout {
 
     /// The hashed subvolume of `name`; `None` if its hash falls in a hole.
     pub fn hashed_subvolume(&self, name: &[u8]) -> Option<usize> {
+        if self.ranges.len() == 1 {
+            return Some(0);
+        }
         let hash = self.hash.of(name);
         self.ranges.iter().position(|part| {
             part.is_some_and(|part| part.has_range() && (part.start..=part.stop).contains(&hash))

@@ -72,7 +72,9 @@ impl Volume {
                 Box::pin(self.heal_directory((parent, name), &found, &mut layout)).await.map_err(replaced)?;
             }
             self.heal_directory_xattrs(&found, &layout).await;
-            if !layout.is_complete() {
+            // Without DHT, the rest of the hash space belongs to subvolumes that this client does not see.
+            let is_partial_view: bool = self.options.is_absent && layout.ranges.iter().all(Option::is_some);
+            if !layout.is_complete() && !is_partial_view {
                 // Wait for a concurrent mkdir, which holds the name's lock until it has written the layout.
                 if let Loc::Name(parent, name) = place
                     && let Some(hashed) = layout.mds

@@ -1,6 +1,6 @@
 //! `mount.glusterfs` itself: its options, signals, and restarts of its daemon. The checks are Python functions in `mounting/`.
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 
 use super::pair;
 use crate::lockstep;
@@ -16,6 +16,7 @@ pub const SCENARIOS: &[Scenario<GlusterContext>] = &[
     scenario("leases-evicted", false, |_| check(Lockstep, "small_caches")),
     scenario("renames-over-files", false, |_| check(GlusterFs, "renames_over_files")),
     scenario("renames-over-files-on-ours", false, |_| check(Lockstep, "renames_over_files")),
+    scenario("mount-one-subvolume", false, |_| one_subvolume()),
     scenario("link-files-differ", false, |_| link_files_differ(GlusterFs)),
     scenario("link-files-differ-on-ours", false, |_| link_files_differ(Lockstep)),
     scenario("leases-outlast-timeouts", false, |_| check(Lockstep, "leases_outlast_timeouts")),
@@ -102,6 +103,23 @@ pub fn call(pool: &Pool, function: &str) -> anyhow::Result<()> {
 
 fn check(servers: Implementation, function: &str) -> anyhow::Result<()> {
     call(&start_pool(&[servers; 2])?, function)
+}
+
+/// A mount of one subvolume must not take that subvolume's hash ranges for layouts with holes.
+fn one_subvolume() -> anyhow::Result<()> {
+    let pool: Pool = start_pool(&[Lockstep; 2])?;
+    pool.mount("v", Lockstep)?;
+    pool.run_at_client("mkdir /mnt/v/d /mnt/half && umount /mnt/v")?;
+    let layouts =
+        || pool.run(0, "getfattr --absolute-names -e hex -n trusted.glusterfs.dht /srv/b0 /srv/b0/d");
+    let before: String = layouts()?;
+    pool.run_at_client(
+        "set -e; mount -t glusterfs -o volume-name=v-replicate-0 gluster-00-servers:/v /mnt/half
+        cd /mnt/half/d; for n in $(seq 20); do touch f$n; mv f$n g$n; mkdir d$n; done",
+    )?;
+    let after: String = layouts()?;
+    ensure!(after == before, "the layouts changed from\n{before}to\n{after}");
+    Ok(())
 }
 
 /// A rename that is interrupted between two replicas leaves link files with different gfids under one name.
