@@ -145,7 +145,7 @@ impl Sharding {
             Err(Errno::NOENT) => {
                 match self.volume.mkdir_as(root, parent, wanted.name, (0o755, 0), wanted.gfid).await {
                     Err(Errno::EXIST) => self.volume.lookup(root, parent, wanted.name).await,
-                    // Markers must be durable. As with GlusterFS, writes flush nothing: a lookup restores a lost `/.shard`.
+                    // Like GlusterFS's, a write flushes nothing, and a lookup restores a lost `/.shard`. A removal may flush.
                     Ok(made) if parent.gfid != ROOT => {
                         self.volume.sync_directory(parent).await.map(|()| made)
                     }
