@@ -145,10 +145,6 @@ impl Sharding {
             Err(Errno::NOENT) => {
                 match self.volume.mkdir_as(root, parent, wanted.name, (0o755, 0), wanted.gfid).await {
                     Err(Errno::EXIST) => self.volume.lookup(root, parent, wanted.name).await,
-                    // Like GlusterFS's, a write flushes nothing, and a lookup restores a lost `/.shard`. A removal may flush.
-                    Ok(made) if parent.gfid != ROOT => {
-                        self.volume.sync_directory(parent).await.map(|()| made)
-                    }
                     other => other,
                 }
             }
