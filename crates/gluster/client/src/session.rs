@@ -10,6 +10,7 @@ mod cache;
 mod locks;
 mod names;
 mod replies;
+mod sweep;
 #[cfg(test)]
 mod tests;
 
@@ -25,6 +26,7 @@ pub use activity::LogicalTime;
 use cache::Cache;
 pub use cache::CachedDirEntry;
 use locks::Locks;
+use sweep::Sweep;
 
 use crate::replicate::BEFORE_POST_OP;
 use crate::transport::RawReply;
@@ -88,6 +90,7 @@ pub enum LeaseCoverage {
 pub struct Session {
     cache: Cache,
     locks: Locks,
+    sweep: Sweep,
     deferred: Vec<Deferred<'static>>,
     returned: Vec<Gfid>,
     preludes: u64,
@@ -237,10 +240,26 @@ impl Session {
         self.cache.forget_facts(directory);
     }
 
-    /// Handles a brick's recall of the lease on `gfid`. If this returns true, call [`Session::return_lease`]
-    /// as soon as no other cache, such as the kernel's, relies on results obtained under the lease.
-    pub fn recall(&mut self, gfid: Gfid) -> bool {
-        self.cache.recall(gfid)
+    /// Handles a brick's recall of the lease on `gfid`, and returns the leases to give back. Call
+    /// [`Session::return_lease`] for each as soon as no other cache, such as the kernel's, relies on it.
+    pub fn recall(&mut self, now: Duration, gfid: Gfid) -> Vec<Gfid> {
+        let others: usize = self.sweep.note_recall(now, &gfid);
+        let mut ended: Vec<Gfid> = Vec::from_iter(self.end_lease(gfid));
+        while others > 0
+            && ended.len() <= others
+            && let Some(next) = self.sweep.pop()
+        {
+            if self.cache.is_cheap_to_refetch(&next) {
+                ended.extend(self.end_lease(next));
+            }
+        }
+        ended
+    }
+
+    /// Stops using a lease. Returns `None` if it is already being returned.
+    fn end_lease(&mut self, gfid: Gfid) -> Option<Gfid> {
+        self.sweep.expect(self.cache.entries(&gfid));
+        self.cache.recall(gfid).then_some(gfid)
     }
 
     /// Arranges for the next call to give the lease on `gfid` back to the brick. That call first tells the

@@ -5,6 +5,7 @@
 //! holder waits, through a brick, for this very lease; and a stopped daemon sends no notifications.
 
 mod page_sources;
+mod thread_pool;
 
 use std::collections::{HashSet, VecDeque};
 use std::ffi::OsStr;
@@ -19,11 +20,13 @@ use futures_channel::oneshot;
 use gluster_client::LogicalTime;
 use gluster_format::Gfid;
 use gluster_format::lease::KERNEL_CACHE_MAX;
+use rustc_hash::FxHashSet;
 
 use crate::connections::{BrickConnections, uptime};
 use crate::nodes::Nodes;
 use crate::sync::locked;
 use page_sources::PageSources;
+use thread_pool::ThreadPool;
 
 /// How long to wait between a reply and its invalidation. A reply takes effect only when the requesting
 /// process runs again, which cannot be observed; an earlier notification would be lost.
@@ -66,11 +69,23 @@ impl CachedEntry {
     }
 }
 
+/// Receives the inodes of which the kernel no longer caches anything.
+pub type Invalidated = Arc<dyn Fn(&[Gfid]) + Send + Sync>;
+
+/// What the kernel must drop.
+#[derive(Default)]
+struct Invalidation {
+    entries: Vec<CachedEntry>,
+    /// The nodes whose pages must go, each after the inode that they were read from.
+    pages: Vec<(Gfid, u64)>,
+}
+
 /// The kernel's attribute, dentry and page caches for one mount.
 pub struct KernelCache {
     notifier: Notifier<Arc<Device>>,
-    /// The file descriptor of `/dev/fuse` through which invalidations are sent to the kernel.
-    device: u32,
+    /// The threads that send notifications, and those that wait for them.
+    notifiers: Arc<ThreadPool>,
+    waiters: Arc<ThreadPool>,
     can_expire: bool,
     nodes: Arc<Nodes>,
     /// The attributes and dentries that the kernel was allowed to cache in about the last second, oldest
@@ -85,7 +100,8 @@ impl KernelCache {
         let device = server.descriptors().next().expect("a session has a descriptor").as_raw_fd() as u32;
         Self {
             notifier: server.notifier(),
-            device,
+            notifiers: ThreadPool::new("notify", move || close_descriptors_except(device)),
+            waiters: ThreadPool::new("recall", || {}),
             can_expire,
             nodes,
             cached: Mutex::default(),
@@ -173,7 +189,7 @@ impl KernelCache {
         let (kernel, (dropped, completion)) = (Arc::clone(self), oneshot::channel());
         // A second thread waits for the result, because a notifying thread has no descriptor with which to
         // wake the reactor.
-        in_background(move || {
+        self.waiters.run(move || {
             let (done, wait) = channel();
             kernel.spawn_notifier(move |kernel| {
                 // The kernel ignores the size in a reply that a notification has overtaken.
@@ -215,20 +231,10 @@ impl KernelCache {
         });
     }
 
-    /// Runs `work`, which sends FUSE notifications, on a thread that has closed its copies of the daemon's
-    /// other descriptors. A notification may block unkillably until a request is answered. If the daemon dies
-    /// then, the blocked thread would keep the brick sockets open, and with them locks that the restarted
-    /// daemon needs in order to answer that request.
+    /// Runs `work`, which sends FUSE notifications and may use no other descriptor, in the background.
     fn spawn_notifier(self: &Arc<Self>, work: impl FnOnce(&Self) + Send + 'static) {
-        let kernel = Arc::clone(self);
-        in_background(move || {
-            for (first, last) in [(kernel.device + 1, u32::MAX), (3, kernel.device - 1)] {
-                // SAFETY: this closes copies in a table of this thread's own, which uses none of them. The kernel lives as long as
-                // the process, so the thread drops no owner of a descriptor either.
-                unsafe { libc::syscall(libc::SYS_close_range, first, last, libc::CLOSE_RANGE_UNSHARE) };
-            }
-            work(&kernel);
-        });
+        let kernel: Arc<Self> = Arc::clone(self);
+        self.notifiers.run(move || work(&kernel));
     }
 
     /// Expires a dentry. Returns false on kernels before 6.2, whose only way to drop a dentry unmounts what
@@ -237,56 +243,88 @@ impl KernelCache {
         self.can_expire && self.notifier.expire_entry(directory, name).is_ok()
     }
 
-    /// Invalidates an inode's attributes, pages and dentries in the background, then calls `then`. Without a
-    /// gfid, invalidates all attributes and dentries.
-    pub fn invalidate(self: &Arc<Self>, gfid: Option<Gfid>, then: impl FnOnce() + Send + 'static) {
-        let now = uptime();
-        let is_meant =
-            |cached: &&CachedEntry| gfid.is_none_or(|gfid| cached.gfid == gfid) && !cached.has_expired(now);
-        let cached: Vec<CachedEntry> = locked(&self.cached).iter().filter(is_meant).cloned().collect();
-        let mut with_pages: Vec<u64> =
-            gfid.map(|gfid| locked(&self.page_sources).take_dependents(&gfid)).unwrap_or_default();
-        with_pages.extend(gfid.and_then(|gfid| self.nodes.find(&gfid)));
-        if cached.is_empty() && with_pages.is_empty() {
-            return then();
+    fn entries(&self, is_meant: impl Fn(&Gfid) -> bool) -> Vec<CachedEntry> {
+        let now: Duration = uptime();
+        locked(&self.cached).iter().filter(|it| is_meant(&it.gfid) && !it.has_expired(now)).cloned().collect()
+    }
+
+    /// Invalidates all attributes and dentries in the background.
+    pub fn invalidate_metadata(self: &Arc<Self>) {
+        let all: Invalidation = Invalidation { entries: self.entries(|_| true), ..Invalidation::default() };
+        self.start(Vec::new(), all, Arc::new(|_| {}));
+    }
+
+    /// Invalidates the attributes, pages and dentries of `inodes` in the background, and passes each to `then`.
+    pub fn invalidate(self: &Arc<Self>, inodes: Vec<Gfid>, then: Invalidated) {
+        let meant: FxHashSet<&Gfid> = inodes.iter().collect();
+        let entries: Vec<CachedEntry> = self.entries(|gfid| meant.contains(gfid));
+        let mut pages: Vec<(Gfid, u64)> = Vec::new();
+        for gfid in &inodes {
+            let dependents: Vec<u64> = locked(&self.page_sources).take_dependents(gfid);
+            pages.extend(dependents.into_iter().chain(self.nodes.find(gfid)).map(|node| (*gfid, node)));
         }
-        let kernel = Arc::clone(self);
-        in_background(move || {
-            let settled_at = cached
-                .iter()
-                .map(|cached| *cached.answered_at.wait() + REPLY_GRACE)
-                .max()
-                .unwrap_or_default();
-            std::thread::sleep(settled_at.saturating_sub(uptime()));
-            let (done, wait) = channel();
-            kernel.spawn_notifier(move |kernel| {
-                if kernel.notify(&cached, &with_pages) {
-                    let _ = done.send(());
-                }
-            });
-            if wait.recv_timeout(KERNEL_CACHE_MAX) == Err(RecvTimeoutError::Disconnected) {
-                std::thread::sleep((settled_at + KERNEL_CACHE_MAX).saturating_sub(uptime()));
+        self.start(inodes, Invalidation { entries, pages }, then);
+    }
+
+    fn start(self: &Arc<Self>, inodes: Vec<Gfid>, work: Invalidation, then: Invalidated) {
+        if work.entries.is_empty() && work.pages.is_empty() {
+            return then(&inodes);
+        }
+        let (kernel, work): (Arc<Self>, Arc<Invalidation>) = (Arc::clone(self), Arc::new(work));
+        self.waiters.run(move || {
+            if kernel.complete(Arc::clone(&work)) || inodes.len() < 2 {
+                return then(&inodes);
             }
-            then();
+            // A blocked notification must not leave the pages of the other inodes in place. The entries have timed out.
+            for gfid in inodes {
+                let pages: Vec<(Gfid, u64)> =
+                    work.pages.iter().filter(|(source, _)| *source == gfid).copied().collect();
+                kernel.start(
+                    vec![gfid],
+                    Invalidation { pages, ..Invalidation::default() },
+                    Arc::clone(&then),
+                );
+            }
         });
     }
 
-    /// Tells the kernel to invalidate the `cached` attributes and dentries, and the pages of the nodes
-    /// `with_pages`. Returns whether the kernel accepted every notification.
-    fn notify(&self, cached: &[CachedEntry], with_pages: &[u64]) -> bool {
+    /// Blocks until the kernel has dropped everything, or the entries have timed out. Returns false if a notification is
+    /// still blocked.
+    fn complete(self: &Arc<Self>, work: Arc<Invalidation>) -> bool {
+        let settled_at: Duration =
+            work.entries.iter().map(|it| *it.answered_at.wait() + REPLY_GRACE).max().unwrap_or_default();
+        std::thread::sleep(settled_at.saturating_sub(uptime()));
+        let (done, wait) = channel::<()>();
+        self.spawn_notifier(move |kernel| {
+            if kernel.notify(&work) {
+                let _ = done.send(());
+            }
+        });
+        let outcome: Result<(), RecvTimeoutError> = wait.recv_timeout(KERNEL_CACHE_MAX);
+        if outcome == Err(RecvTimeoutError::Disconnected) {
+            std::thread::sleep((settled_at + KERNEL_CACHE_MAX).saturating_sub(uptime()));
+        }
+        outcome != Err(RecvTimeoutError::Timeout)
+    }
+
+    /// Returns whether the kernel accepted every notification.
+    fn notify(&self, Invalidation { entries: cached, pages }: &Invalidation) -> bool {
         let nodes: HashSet<u64> = cached.iter().map(|cached| cached.node).collect();
         let names: HashSet<_> =
             cached.iter().filter_map(|cached| Some((cached.node, cached.name.as_deref()?))).collect();
         nodes.into_iter().all(|node| self.notifier.invalidate_inode(node, -1, 0).is_ok())
-            && with_pages.iter().all(|node| self.notifier.invalidate_inode(*node, 0, 0).is_ok())
+            && pages.iter().all(|(_, node)| self.notifier.invalidate_inode(*node, 0, 0).is_ok())
             && names.into_iter().all(|(directory, name)| self.expire(directory, name))
     }
 }
 
-/// Runs a kernel cache invalidation on a new thread. If the thread cannot be started, the recalled lease is
-/// never returned, and the brick closes the connection.
-fn in_background(work: impl FnOnce() + Send + 'static) {
-    if let Err(why) = std::thread::Builder::new().name("recall".to_owned()).spawn(work) {
-        tracing::error!(%why, "cannot start a thread to invalidate the kernel's cache");
+/// Closes the calling thread's copies of the daemon's other descriptors. A notification may block unkillably until a
+/// request is answered. If the daemon dies then, the blocked thread would keep the brick sockets open, and with them
+/// locks that the restarted daemon needs in order to answer that request.
+fn close_descriptors_except(device: u32) {
+    for (first, last) in [(device + 1, u32::MAX), (3, device - 1)] {
+        // SAFETY: this closes copies in a table of this thread's own, which uses none of them. The `KernelCache` lives as
+        // long as the process, so the thread drops no owner of a descriptor either.
+        unsafe { libc::syscall(libc::SYS_close_range, first, last, libc::CLOSE_RANGE_UNSHARE) };
     }
 }

@@ -120,7 +120,7 @@ impl World {
             (notice.procedure, &mut self.connections[connection].session)
         {
             let gfid = Gfid::read(&mut Reader::new(&notice.arguments)).expect("a gfid");
-            if session.recall(gfid) {
+            for gfid in session.recall(Duration::from_nanos(self.now), gfid) {
                 // The kernel has to drop its caches first.
                 let delay = self.rng.below(MS / 2);
                 self.schedule_in(delay, Event::ReturnLease(connection, gfid));

@@ -18,8 +18,10 @@ const LEASES_MAX: usize = 512 << 10;
 /// return leases.
 const PARKED_BYTES_MAX: usize = 256 << 20;
 
-/// After a recall, an inode is not leased again until it has been unchanged, or used by only one client, for
-/// this long.
+/// An inode is contended after this many recalls in a row. Fewer occur when one client continues another's work.
+const CONTENDED_RECALLS: u32 = 3;
+
+/// A contended inode is not leased again until it has been unchanged, or used by only one client, for this long.
 const CONTENTION_BACKOFF: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
@@ -32,6 +34,7 @@ struct Holder {
 /// Tracks which clients use and change an inode after a lease recall, to decide when it can be leased again.
 #[derive(Debug)]
 struct Contention {
+    recalls: u32,
     last_client: ClientId,
     shared_at: Duration,
     changed_at: Duration,
@@ -93,6 +96,7 @@ impl LeaseTable {
             Effect::Locks => holder.is_delegate,
             Effect::Inspects | Effect::Reads => lagging == Some(holder.client),
         };
+        let is_new: bool = !self.holders.get(&gfid).into_iter().flatten().any(|holder| holder.is_recalled);
         let holders = self.holders.get_mut(&gfid).into_iter().flatten();
         let mut is_held = false;
         for holder in holders.filter(|holder| holder.client != client && conflicts(holder)) {
@@ -103,7 +107,7 @@ impl LeaseTable {
             }
         }
         if is_held {
-            self.contend(client, gfid);
+            self.contend(client, gfid, is_new.into());
         }
         is_held
     }
@@ -119,8 +123,10 @@ impl LeaseTable {
         }
     }
 
-    fn contend(&mut self, last_client: ClientId, gfid: Gfid) {
-        self.contended.insert(gfid, Contention { last_client, shared_at: self.now, changed_at: self.now });
+    fn contend(&mut self, last_client: ClientId, gfid: Gfid, new_recalls: u32) {
+        let recalls: u32 = self.contended.get(&gfid).map_or(0, |it| it.recalls).saturating_add(new_recalls);
+        self.contended
+            .insert(gfid, Contention { recalls, last_client, shared_at: self.now, changed_at: self.now });
     }
 
     /// Records an access to an inode and returns whether the inode is contended.
@@ -132,7 +138,7 @@ impl LeaseTable {
         if changes {
             contention.changed_at = self.now;
         }
-        true
+        contention.recalls >= CONTENDED_RECALLS
     }
 
     /// Marks the inodes as being changed or locked. No other client gets a lease on them until
@@ -214,9 +220,10 @@ impl LeaseTable {
             self.lagging.remove(&gfid);
         }
         self.usage.entry(client).and_modify(|usage| usage.leases -= 1);
-        if self.recalls.remove(&(client, gfid)).is_some() {
-            // However long the recall took, the parked calls must run before the next lease is granted.
-            self.contend(client, gfid);
+        if let Some(since) = self.recalls.remove(&(client, gfid)) {
+            // Slow recalls are too far apart to add up, but must not be repeated.
+            let is_slow: bool = self.now > since + TICK;
+            self.contend(client, gfid, if is_slow { CONTENDED_RECALLS } else { 0 });
         }
         let parked = self.parked.remove(&gfid).unwrap_or_default();
         for ParkedCall { client, call, .. } in &parked {
@@ -297,9 +304,11 @@ mod tests {
     #[test]
     fn a_shared_inode_is_leased_again_when_changes_end() {
         let mut table = LeaseTable::default();
-        table.grant(A, ROOT, true);
-        table.recall(B, ROOT, Effect::Changes);
-        table.return_lease(A, ROOT);
+        for _ in 0..CONTENDED_RECALLS {
+            assert!(table.grant(A, ROOT, true).is_leased);
+            table.recall(B, ROOT, Effect::Changes);
+            table.return_lease(A, ROOT);
+        }
         for _ in 0..10 {
             table.advance(CONTENTION_BACKOFF / 2);
             table.begin_operation(B, &[ROOT]);

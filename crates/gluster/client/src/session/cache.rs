@@ -29,6 +29,9 @@ const MISSES_BEFORE_SURVEY: u32 = 4;
 const NAMES_PER_PREFETCH: u32 = 256;
 const NAMES_PER_PAGE: u32 = 2048;
 
+/// The lease on a larger file is kept until it is recalled, because the kernel's pages go with it.
+const CHEAP_BYTES_MAX: u64 = 1 << 20;
+
 /// The longest file name (`NAME_MAX`).
 const NAME_BYTES_MAX: usize = 255;
 
@@ -315,6 +318,19 @@ impl Cache {
             .map(|(gfid, _)| *gfid)
             .take(count_max)
             .collect()
+    }
+
+    /// The inodes that the cached entries of a directory refer to.
+    pub fn entries(&self, directory: &Gfid) -> impl DoubleEndedIterator<Item = Gfid> {
+        self.leases
+            .peek(directory)
+            .and_then(|lease| lease.names.as_deref())
+            .into_iter()
+            .flat_map(Names::inodes)
+    }
+
+    pub fn is_cheap_to_refetch(&self, gfid: &Gfid) -> bool {
+        self.leases.peek(gfid).and_then(Lease::facts).is_some_and(|it| it.attributes.size <= CHEAP_BYTES_MAX)
     }
 
     pub fn recall(&mut self, gfid: Gfid) -> bool {

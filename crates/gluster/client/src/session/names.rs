@@ -70,6 +70,10 @@ impl Names {
         (!self.is_complete && self.known.len() < SURVEYED_MAX).then_some(self.surveyed)
     }
 
+    pub fn inodes(&self) -> impl DoubleEndedIterator<Item = Gfid> {
+        self.known.values().flatten().copied()
+    }
+
     /// All entries sorted by name, if the cache is complete and small enough to list at once.
     pub fn all(&self) -> Option<impl Iterator<Item = (&[u8], Gfid)>> {
         let all = self.known.iter().filter_map(|(name, gfid)| Some((&**name, (*gfid)?)));

@@ -55,7 +55,7 @@ fn nothing_is_answered_after_the_term() {
 fn a_grant_that_its_recall_has_overtaken_is_void() {
     let (mut session, since) = (Session::default(), LogicalTime::now());
     let sent = session.send_request(&stat());
-    assert!(session.recall(ROOT));
+    assert_eq!(session.recall(NOW, ROOT), [ROOT]);
     session.return_lease(ROOT);
     session.receive_grant(sent);
     assert!(!session.replies_locally(&stat()));
@@ -79,7 +79,7 @@ fn a_lock_that_was_granted_here_goes_to_the_brick_with_the_lease() {
     let mut session = leased();
     assert!(session.replies_locally(&lock(EntryLockCommand::TryLock)));
     assert!(!session.replies_locally(&lock(EntryLockCommand::TryLock)), "the brick decides conflicts");
-    session.recall(ROOT);
+    session.recall(NOW, ROOT);
     session.return_lease(ROOT);
     let mut bytes = Vec::new();
     session.send(NOW, &Caller::default(), CompoundPurpose::Renewal, &mut bytes);

@@ -236,7 +236,7 @@ impl Connection {
                     if call.procedure == (CALLBACK.0, CALLBACK.1, Callback::RecallLease as u32) =>
                 {
                     let gfid = Gfid::read(&mut reader).map_err(protocol_error)?;
-                    upcalls.recalled.extend(session.recall(gfid).then_some(gfid));
+                    upcalls.recalled.extend(session.recall(uptime(), gfid));
                 }
                 (Message::Call(call), _)
                     if call.procedure == (CALLBACK.0, CALLBACK.1, Callback::InodeLockContention as u32) =>
@@ -251,8 +251,8 @@ impl Connection {
         Ok(())
     }
 
-    fn return_lease(self: &Arc<Self>, gfid: Gfid) {
-        self.with_session(|session| session.return_lease(gfid));
+    fn return_leases(self: &Arc<Self>, inodes: &[Gfid]) {
+        self.with_session(|session| inodes.iter().for_each(|gfid| session.return_lease(*gfid)));
         drop(self.call(&Caller::default(), CompoundPurpose::Renewal, &[]));
     }
 
@@ -304,7 +304,7 @@ impl Connection {
         let ended =
             std::mem::replace(&mut *locked(&self.state), State { has_ended: true, ..State::default() });
         drop(ended);
-        self.leasing.iter().for_each(|leasing| leasing.invalidate(None, || {}));
+        self.leasing.iter().for_each(|leasing| leasing.invalidate_all());
     }
 }
 
@@ -322,10 +322,8 @@ impl Source for Connection {
             let volume = locked(&self.volume).upgrade();
             volume.inspect(|volume| volume.yield_lock(&gfid, &domain));
         }
-        let Some(leasing) = &self.leasing else { return };
-        for gfid in upcalls.recalled {
-            let connection = Arc::clone(&self);
-            leasing.invalidate(Some(gfid), move || connection.return_lease(gfid));
+        if let Some(leasing) = self.leasing.clone().filter(|_| !upcalls.recalled.is_empty()) {
+            leasing.invalidate(upcalls.recalled, Arc::new(move |inodes| self.return_leases(inodes)));
         }
     }
 

@@ -9,7 +9,7 @@ use gluster_format::Gfid;
 use gluster_format::rpc::Caller;
 
 use super::BrickConnections;
-use crate::kernel_cache::KernelCache;
+use crate::kernel_cache::{Invalidated, KernelCache};
 use crate::sync::locked;
 
 /// How long an exiting daemon waits for the bricks to accept its deferred requests.
@@ -27,13 +27,16 @@ pub struct Leasing {
 }
 
 impl Leasing {
-    /// Invalidates the kernel's cache for one inode, or for all if `gfid` is `None`, and then calls `then`.
-    /// If the volume is not mounted yet, only calls `then`.
-    pub(super) fn invalidate(&self, gfid: Option<Gfid>, then: impl FnOnce() + Send + 'static) {
+    /// Calls [`KernelCache::invalidate`], or only `then` if the volume is not mounted yet.
+    pub(super) fn invalidate(&self, inodes: Vec<Gfid>, then: Invalidated) {
         match self.kernel.get() {
-            Some(kernel) => kernel.invalidate(gfid, then),
-            None => then(),
+            Some(kernel) => kernel.invalidate(inodes, then),
+            None => then(&inodes),
         }
+    }
+
+    pub(super) fn invalidate_all(&self) {
+        self.kernel.get().inspect(|kernel| kernel.invalidate_metadata());
     }
 }
 
