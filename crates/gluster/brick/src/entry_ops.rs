@@ -3,6 +3,7 @@
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{Link, Linked, Lookup, PrePost, Rename, Renamed, RmDir, Unlink};
 use gluster_format::iatt::{Iatt, LACKS_STORED_TIMES};
+use gluster_format::lease::FLUSH_ON_REUSE_KEY;
 use gluster_format::{Gfid, ROOT, brick};
 use rustix::fs::{AtFlags, FileType, XattrFlags};
 use rustix::io::{Errno, Result};
@@ -303,6 +304,9 @@ impl Brick {
             // Self-heal may already have pointed the handle to another location.
             if self.tree.points_to(&gfid, &directory.gfid, &request.name) {
                 self.tree.remove(&gfid)?;
+            }
+            if request.xdata.contains(FLUSH_ON_REUSE_KEY) {
+                self.note_removed_directory(directory.gfid, &request.name, &gfid)?;
             }
         }
         let post = self.touch(call, &directory.object(), directory.gfid, TimeScope::Parent)?;

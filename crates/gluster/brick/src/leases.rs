@@ -169,6 +169,10 @@ impl Brick {
     }
 
     fn run(&self, incoming: &Incoming<'_>) -> Response {
+        let mut names = incoming.request.footprint().into_iter().flat_map(|reach| reach.names());
+        if let Err(errno) = names.try_for_each(|(parent, name)| self.flush_removals(&parent, Some(name))) {
+            return error_response(incoming.request, errno);
+        }
         match self.policy().mandatory_locking {
             Some(policy) => self.execute_under_locks(policy, incoming),
             None => self.execute(incoming.call, incoming.xid, incoming.request, incoming.payload),

@@ -37,6 +37,7 @@ mod policy;
 mod quota;
 mod readdir;
 mod reclaim;
+mod removed_directories;
 mod retention;
 mod setattr;
 mod setup;
@@ -73,6 +74,7 @@ use mandatory::MandatoryLocking;
 use object::Object;
 use policy::CurrentPolicy;
 use quota::Quota;
+use removed_directories::RemovedDirectories;
 use space::ReserveState;
 use statistics::Statistics;
 use striped_locks::StripedLocks;
@@ -112,6 +114,7 @@ pub struct Brick {
     index: Index,
     locks: Locks,
     leases: Leases,
+    removed_directories: RemovedDirectories,
     upcall_registry: UpcallRegistry,
     statistics: Statistics,
     reserve: ReserveState,

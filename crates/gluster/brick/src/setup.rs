@@ -9,7 +9,7 @@ use uuid::Uuid;
 
 use crate::Brick;
 use crate::debugging::Debugging;
-use crate::disk::{Fd, Local};
+use crate::disk::{EMPTY_PATH, Fd, Local, SyncScope};
 use crate::fd_table::OpenInodes;
 use crate::handle::HandleTree;
 use crate::index::Index;
@@ -18,6 +18,7 @@ use crate::mandatory::MandatoryLocking;
 use crate::object::Object;
 use crate::policy::{CurrentPolicy, Policy};
 use crate::quota::Quota;
+use crate::removed_directories::RemovedDirectories;
 use crate::space::ReserveState;
 use crate::statistics::Statistics;
 use crate::striped_locks::StripedLocks;
@@ -106,6 +107,9 @@ impl Brick {
             Ok(()) | Err(Errno::EXIST) => {}
             Err(error) => return Err(system("cannot create the gfid handle of the root")(error)),
         }
+        if let Err(errno) = Self::commit_journal(&tree) {
+            tracing::warn!("{}: cannot flush what an earlier process has changed: {errno}", path.display());
+        }
         let index = Index::open(&tree, &config.volume).map_err(system("cannot open the heal index"))?;
         let brick = Self {
             config,
@@ -117,6 +121,7 @@ impl Brick {
             index,
             locks: Locks::default(),
             leases: crate::leases::Leases::default(),
+            removed_directories: RemovedDirectories::default(),
             upcall_registry: UpcallRegistry::default(),
             statistics: Statistics::default(),
             reserve: ReserveState::default(),
@@ -126,6 +131,14 @@ impl Brick {
         };
         brick.set_policy(policy)?;
         Ok(brick)
+    }
+
+    /// Flushes the directory removals that an earlier process had postponed. Flushing a new change commits the file
+    /// system's journal, without the wait for all file data that syncfs(2) has.
+    fn commit_journal(tree: &HandleTree) -> Result<(), Errno> {
+        let internal: Fd = tree.root.fd.open_directory(brick::INTERNAL_DIR.as_bytes())?;
+        internal.chmod(Mode::from_raw_mode(internal.stat(EMPTY_PATH)?.st_mode))?;
+        internal.sync(SyncScope::Inode)
     }
 
     /// Checks the root's volume id. Marks an unmarked root with the volume id and the root gfid.

@@ -17,7 +17,9 @@ mod tests;
 use std::time::Duration;
 
 use gluster_format::fop::{Effect, Listing, OpenedFd, PrePost, Request, Values};
-use gluster_format::lease::{Compound, Deferred, FIRST_CHOSEN_FD, Statement, Survey, TERM};
+use gluster_format::lease::{
+    Compound, Deferred, FIRST_CHOSEN_FD, FLUSH_ON_REUSE_KEY, Statement, Survey, TERM,
+};
 use gluster_format::rpc::Caller;
 use gluster_format::xdr::{Reader, Xdr};
 use gluster_format::{Gfid, Malformed};
@@ -62,6 +64,7 @@ pub struct InFlightCall {
     time: Duration,
     moment: LogicalTime,
     is_change: bool,
+    is_flushed_on_reuse: bool,
     inodes: Vec<Gfid>,
     /// The directory entries that this call to a brick changes, each as parent gfid and name.
     names: Vec<(Gfid, Vec<u8>)>,
@@ -88,6 +91,7 @@ pub enum LeaseCoverage {
 /// running during suspend.
 #[derive(Debug, Default)]
 pub struct Session {
+    revision: i64,
     cache: Cache,
     locks: Locks,
     sweep: Sweep,
@@ -106,6 +110,16 @@ impl Session {
     /// How long a request that the client has answered locally under a lease may wait to be sent to the brick
     /// together with another call.
     pub const LINGER: Duration = Duration::from_millis(20);
+
+    /// Starts a session with a brick that speaks this [`gluster_format::lease::REVISION`].
+    pub fn new(revision: i64) -> Self {
+        Self { revision, ..Self::default() }
+    }
+
+    /// Whether the brick understands [`FLUSH_ON_REUSE_KEY`].
+    pub(crate) const fn flushes_on_reuse(&self) -> bool {
+        self.revision >= 2
+    }
 
     /// Limits the memory used for cached names and attributes.
     pub fn set_cache_limit(&mut self, bytes: usize) {
@@ -205,6 +219,7 @@ impl Session {
             time: now,
             moment: LogicalTime::now(),
             is_change: changed.is_some(),
+            is_flushed_on_reuse: matches!(request, Some(Request::RmDir(it)) if it.xdata.contains(FLUSH_ON_REUSE_KEY)),
             inodes: footprint.iter().flat_map(|footprint| footprint.inodes()).collect(),
             names: names.map(|(directory, name)| (directory, name.to_vec())).collect(),
             lock,

@@ -16,6 +16,12 @@ use crate::{Gfid, Malformed};
 /// The key in SETVOLUME and its reply that negotiates leases.
 pub const FEATURE_KEY: &str = "lockstep.leases.v1";
 
+/// The value of [`FEATURE_KEY`] in a brick's reply. Release 0.1.0 sends 1, and its clients ignore the value.
+pub const REVISION: i64 = 2;
+
+/// The xdata key of an RMDIR that the brick must make durable before the name is used again. Since revision 2.
+pub const FLUSH_ON_REUSE_KEY: &str = "lockstep.flush-on-reuse";
+
 /// Program (from RFC 5531's range for local use), version and procedure of a [`Compound`].
 pub const COMPOUND: (u32, u32, u32) = (0x2c4b_5350, 1, 1);
 

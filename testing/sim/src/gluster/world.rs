@@ -13,6 +13,7 @@ use gluster_brick::{Brick, BrickConfig, Call, Client, ClientId, PendingReply, Po
 use gluster_client::{InFlightCall, RawReply, Session, Task};
 use gluster_format::Gfid;
 use gluster_format::fop::Request;
+use gluster_format::lease::REVISION;
 use gluster_format::program::Fop;
 use gluster_format::rpc::Caller;
 use gluster_format::xdr::Reader;
@@ -395,7 +396,7 @@ impl World {
             brick,
             peer,
             waiting: Vec::new(),
-            session: self.shape.has_leases(client, brick).then(Session::default),
+            session: self.shape.has_leases(client, brick).then(|| Session::new(REVISION)),
             is_lingering: false,
             arrivals: [0; 2],
         });

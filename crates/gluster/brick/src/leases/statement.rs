@@ -104,6 +104,8 @@ impl Brick {
         grants: &mut Vec<Grant<'static>>,
     ) -> Result<Page<'static>> {
         let &Survey { directory: gfid, offset, names_max } = survey;
+        // The client will take any name that the listing lacks for free.
+        self.flush_removals(&gfid, None)?;
         let directory = self.directory(&gfid)?;
         let fd = self
             .open_directory(call, &OpenDir { gfid, ..OpenDir::default() })

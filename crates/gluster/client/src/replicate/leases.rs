@@ -34,6 +34,13 @@ impl Replicate {
         self.up().iter().all(|member| self.with_session(member, |_, _| Some(())).is_some())
     }
 
+    /// Whether all bricks are connected, and can postpone the flush of an RMDIR until the name is reused.
+    pub fn flushes_on_reuse(&self) -> bool {
+        self.all()
+            .iter()
+            .all(|member| self.with_session(member, |it, _| Some(it.flushes_on_reuse())) == Some(true))
+    }
+
     /// Whether every brick that grants leases has held one on `gfid` for this client without interruption
     /// since `since`.
     pub(super) fn is_leased_since(&self, gfid: &Gfid, since: LogicalTime) -> bool {

@@ -259,6 +259,9 @@ impl Cache {
                 self.edit(&binding.directory, |lease| lease.names().set(&binding.name, binding.gfid));
             }
         }
+        for (directory, name) in sent.names.iter().filter(|_| sent.is_flushed_on_reuse) {
+            self.edit(directory, |lease| lease.names().mark_unflushed(name));
+        }
         if let Some(page) = page.as_ref().filter(|page| is_stated(self, &page.directory)) {
             self.edit(&page.directory, |lease| lease.names().add(page));
         }

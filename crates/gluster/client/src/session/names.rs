@@ -1,6 +1,6 @@
 //! The cached entries of a leased directory on one brick.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use gluster_format::Gfid;
 use gluster_format::lease::Page;
@@ -16,6 +16,8 @@ const SURVEYED_MAX: usize = 32 << 10;
 #[derive(Debug, Default)]
 pub(super) struct Names {
     known: BTreeMap<Box<[u8]>, Option<Gfid>>,
+    /// The removed directories whose names the brick must be asked about, so that it flushes their removal.
+    unflushed: BTreeSet<Box<[u8]>>,
     /// The READDIR offset up to which the directory's entries have been prefetched into the cache.
     surveyed: u64,
     /// Whether the cache has every entry of the directory, so that a name that is not cached does not exist.
@@ -28,10 +30,23 @@ pub(super) struct Names {
 impl Names {
     /// Resolves a name. `Some(None)` means that the name is known not to exist; `None` is a cache miss.
     pub fn get(&self, name: &[u8]) -> Option<Option<Gfid>> {
-        self.known.get(name).copied().or(self.is_complete.then_some(None))
+        self.known
+            .get(name)
+            .copied()
+            .or(self.is_complete.then_some(None))
+            .filter(|_| !self.unflushed.contains(name))
+    }
+
+    pub fn mark_unflushed(&mut self, name: &[u8]) {
+        if self.unflushed.insert(name.into()) {
+            self.bytes += NAME_BYTES + name.len();
+        }
     }
 
     pub fn set(&mut self, name: &[u8], gfid: Option<Gfid>) {
+        if self.unflushed.remove(name) {
+            self.bytes -= NAME_BYTES + name.len();
+        }
         if gfid.is_none() && self.is_complete {
             self.remove(name);
         } else if self.known.insert(name.into(), gfid).is_none() {

@@ -4,6 +4,7 @@ use futures_util::future::join_all;
 use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{Request, RmDir};
+use gluster_format::lease::FLUSH_ON_REUSE_KEY;
 use gluster_format::rpc::Caller;
 
 use super::entry_ops::is_directory;
@@ -74,7 +75,9 @@ impl Volume {
         }
         // Flush first: a power failure may bring back one copy after the name has been reused, and only an
         // empty copy can be discarded.
-        Box::pin(self.flush_directory(directory.gfid)).await?;
+        if !self.subvolumes.iter().all(|subvolume| subvolume.flushes_on_reuse()) {
+            Box::pin(self.flush_directory(directory.gfid)).await?;
+        }
         let others = (0..self.subvolumes.len()).filter(|at| *at != last);
         let remove = async |at| {
             if optional(self.rmdir_at(caller, at, parent, name, directory.gfid).await)?.is_some() {
@@ -138,7 +141,11 @@ impl Volume {
         name: &[u8],
         gfid: Gfid,
     ) -> Result<(), Errno> {
-        self.send_rmdir(caller, at, RmDir { parent, name: name.into(), ..RmDir::default() }, gfid).await
+        let mut request: RmDir<'_> = RmDir { parent, name: name.into(), ..RmDir::default() };
+        if self.is_distributed() && self.subvolumes[at].has_leases() {
+            request.xdata.push(FLUSH_ON_REUSE_KEY.as_bytes(), Value::Int(1));
+        }
+        self.send_rmdir(caller, at, request, gfid).await
     }
 
     /// Tells a disperse set, which takes its own locks, which directory a request removes.

@@ -89,10 +89,10 @@ impl Connection {
         stream: tls::Stream,
         reactor: &Arc<Reactor>,
         volume: &CurrentVolume,
-        leasing: Option<Arc<Leasing>>,
+        leasing: Option<(Arc<Leasing>, Session)>,
     ) -> io::Result<Arc<Self>> {
         let (socket, inbox): (Socket, Inbox) = Socket::from_stream(stream)?;
-        let session: Option<Session> = leasing.as_ref().map(|_| Session::default());
+        let (leasing, session): (Option<Arc<Leasing>>, Option<Session>) = leasing.unzip();
         let state = Mutex::new(State { session, inbox, ..State::default() });
         let connection = Arc::new(Self {
             socket,

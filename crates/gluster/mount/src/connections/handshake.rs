@@ -4,7 +4,7 @@ use std::io;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
 
-use gluster_client::Graph;
+use gluster_client::{Graph, Session};
 use gluster_format::dict::{Dict, Value};
 use gluster_format::handshake::{SUBDIRECTORY_KEY, SetVolume, SetVolumeReply};
 use gluster_format::lease::FEATURE_KEY;
@@ -103,7 +103,7 @@ impl BrickConnections {
             stream,
             &self.reactor,
             &self.volume,
-            self.leasing.get().filter(|_| reply_dict.contains(FEATURE_KEY)).cloned(),
+            self.leasing.get().cloned().zip(reply_dict.number(FEATURE_KEY).map(Session::new)),
         )
     }
 }

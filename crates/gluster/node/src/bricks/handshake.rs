@@ -61,7 +61,7 @@ impl BrickService {
                 }
                 let id: Uuid = self.bricks[binding.number].export.volume_id;
                 let id = (!id.is_nil()).then(|| ("volume-id", Value::text(id.to_string())));
-                let agreed = binding.has_leases.then_some((lease::FEATURE_KEY, Value::Int(1)));
+                let agreed = binding.has_leases.then_some((lease::FEATURE_KEY, Value::Int(lease::REVISION)));
                 let _ = session.binding.set(binding);
                 let _ = session.op_version.set(handshake.number("opversion").unwrap_or_default());
                 connection.is_identified.store(true, Ordering::Release);

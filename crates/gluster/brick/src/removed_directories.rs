@@ -1,0 +1,62 @@
+//! Makes the removal of a directory durable before a client can reuse its name.
+//!
+//! A power cut could otherwise bring one subvolume's copy back with its contents, and DHT can discard only an empty
+//! copy. A client looks a name up on all subvolumes before it creates it, so the flush can wait for that lookup. Most
+//! names are never reused, and one flush covers all removals in a parent.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use gluster_format::Gfid;
+use rustix::io::{Errno, Result};
+
+use crate::Brick;
+use crate::disk::SyncScope;
+
+const PARENTS_MAX: usize = 64;
+const NAMES_PER_PARENT_MAX: usize = 1024;
+
+type Names = BTreeSet<Vec<u8>>;
+
+/// The names of removed directories, by the parent that has not been flushed since.
+#[derive(Debug, Default)]
+pub(crate) struct RemovedDirectories(Mutex<BTreeMap<Gfid, Names>>);
+
+impl RemovedDirectories {
+    fn parents(&self) -> MutexGuard<'_, BTreeMap<Gfid, Names>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Brick {
+    /// Records that `directory` has been removed from `parent`.
+    pub(crate) fn note_removed_directory(&self, parent: Gfid, name: &[u8], directory: &Gfid) -> Result<()> {
+        let mut parents: MutexGuard<'_, BTreeMap<Gfid, Names>> = self.removed_directories.parents();
+        parents.remove(directory);
+        let names: &mut Names = parents.entry(parent).or_default();
+        names.insert(name.to_vec());
+        let excess: Option<Gfid> = if names.len() > NAMES_PER_PARENT_MAX {
+            Some(parent)
+        } else {
+            parents.keys().find(|other| **other != parent).filter(|_| parents.len() > PARENTS_MAX).copied()
+        };
+        drop(parents);
+        excess.map_or(Ok(()), |parent| self.flush_removals(&parent, None))
+    }
+
+    /// Flushes `parent` if the directory `name` has been removed from it, or without a name, any directory.
+    pub(crate) fn flush_removals(&self, parent: &Gfid, name: Option<&[u8]>) -> Result<()> {
+        let is_due = |names: &&Names| name.is_none_or(|name| names.contains(name));
+        let Some(flushed) = self.removed_directories.parents().get(parent).filter(is_due).cloned() else {
+            return Ok(());
+        };
+        match self.directory(parent) {
+            Err(Errno::NOENT | Errno::STALE) => {}
+            found => found?.fd.sync(SyncScope::Inode)?,
+        }
+        let mut parents: MutexGuard<'_, BTreeMap<Gfid, Names>> = self.removed_directories.parents();
+        parents.entry(*parent).or_default().retain(|name| !flushed.contains(name));
+        parents.retain(|_, names| !names.is_empty());
+        Ok(())
+    }
+}
