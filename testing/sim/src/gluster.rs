@@ -23,6 +23,7 @@ mod trace;
 mod transport;
 mod workload;
 mod world;
+mod write_buffers;
 mod xattrs;
 
 use crate::{Outcome, catch_panic};

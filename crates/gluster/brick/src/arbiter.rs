@@ -37,6 +37,10 @@ impl Brick {
             Ok(Success::with_xdata(PrePost { pre: attributes.clone(), post: attributes }, xdata)
                 .with_op_ret(size))
         };
-        Some(encode_reply(self.with_lock_counts(fake_write(), request_xdata, &gfid, None)).into())
+        let outcome: Outcome<PrePost> = match request {
+            Request::Write(write) => self.with_write_delegation(fake_write(), call, write),
+            _ => fake_write(),
+        };
+        Some(encode_reply(self.with_lock_counts(outcome, request_xdata, &gfid, None)).into())
     }
 }

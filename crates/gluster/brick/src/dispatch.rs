@@ -113,7 +113,8 @@ impl Brick {
             Request::Write(r) => {
                 let size = r.size as usize;
                 let outcome = payload.get(..size).ok_or(Errno::INVAL.into());
-                let outcome = outcome.and_then(|bytes| self.write(call, r, bytes));
+                let outcome =
+                    self.with_write_delegation(outcome.and_then(|bytes| self.write(call, r, bytes)), call, r);
                 encode_reply(self.with_lock_counts(outcome, &r.xdata, &r.gfid, None)).into()
             }
             Request::Truncate(r) => encode_reply(self.truncate(call, r)).into(),

@@ -3,6 +3,7 @@
 //! Invariants:
 //! - An inode is changed only while no other client holds a lease on it, and locked only while it is not
 //!   delegated to another client.
+//! - A file is read only while no other client has a write delegation for it.
 //! - A lease is granted before the brick reads anything that the client may cache under it.
 //! - No application sees a holder's change of names or attributes while that holder's kernel may still show
 //!   the old state.
@@ -10,6 +11,7 @@
 mod compound;
 mod statement;
 mod table;
+mod write_delegations;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -131,6 +133,9 @@ impl Brick {
     }
 
     pub(crate) fn serve_with_leases(&self, incoming: &Incoming<'_>) -> (Response, Statement<'static>) {
+        if let Some(parked) = self.wait_for_writers(incoming) {
+            return (parked, Statement::default());
+        }
         let done = match incoming.request.footprint() {
             Some(reach) if matches!(reach.effect, Effect::Changes | Effect::Locks) => {
                 return self.break_leases(incoming, &reach);
@@ -140,6 +145,13 @@ impl Brick {
                 let mut grants: Vec<_> = reach.inodes().map(|gfid| self.grant(client, gfid)).collect();
                 grants.extend(self.resolve_names(&reach).map(|gfid| self.grant(client, gfid)));
                 (self.run(incoming), self.build_statement(incoming, &reach, grants))
+            }
+            _ if matches!(incoming.request, Request::ReadDirP(_)) => {
+                let response: Response = self.list_after_writers(incoming);
+                if response.reply.is_none() {
+                    return (response, Statement::default());
+                }
+                (response, Statement::default())
             }
             _ => (self.run(incoming), Statement::default()),
         };

@@ -1,5 +1,7 @@
 //! The top of the client's stack of layers: what a mount calls.
 
+mod buffering;
+
 use std::ops::Deref;
 use std::sync::Arc;
 
@@ -12,6 +14,7 @@ use gluster_format::rpc::Caller;
 
 use crate::shard::{SHARD_DIRECTORY, ShardedFile, Sharding};
 use crate::volume::DataTarget;
+use crate::write_behind::{BufferStore, Exclusion, WriteBehind};
 use crate::{
     Allocation, DirEntry, DirStream, Errno, Graph, Handle, Inode, ReadBytes, SetAttributes, Spawner,
     TranslatorState, Volume,
@@ -22,11 +25,19 @@ const REMOVE_TREE: &[u8] = b"glusterfs.dht.nuke";
 
 /// A volume as applications see it, whether or not it is sharded.
 ///
-/// It has a method for each operation that sharding changes. All others are the [`Volume`]'s, to which it
+/// It has a method for each operation that sharding or write-behind changes. All others are the [`Volume`]'s, to which it
 /// dereferences. Self-heal and rebalance use the `Volume` alone, where shards are ordinary files.
 pub struct FileSystem {
     volume: Arc<Volume>,
     sharding: Option<Arc<Sharding>>,
+    write_behind: Arc<WriteBehind>,
+}
+
+/// What the successive graphs of one mount share.
+#[derive(Clone)]
+pub struct Resources {
+    pub spawner: Spawner,
+    pub buffers: Arc<dyn BufferStore>,
 }
 
 impl Deref for FileSystem {
@@ -40,13 +51,17 @@ impl Deref for FileSystem {
 // The sharding layer's futures are boxed, so that they do not enlarge those of an unsharded volume.
 impl FileSystem {
     /// Puts the layers that `graph` has above DHT on top of `volume`, which was built from the same graph.
-    pub fn new(graph: &Graph, volume: Arc<Volume>, spawner: &Spawner) -> Self {
+    pub fn new(graph: &Graph, volume: Arc<Volume>, Resources { spawner, buffers }: &Resources) -> Self {
         let sharding = graph
             .shard
             .clone()
             .map(|options| Arc::new(Sharding::new(Arc::clone(&volume), options, spawner.clone())));
         volume.enable_background_heals();
-        Self { volume, sharding }
+        // A delegation covers one copy of one inode, which neither shards nor fragments are.
+        let writes_behind: bool = graph.writes_behind && !graph.is_sharded() && !graph.is_dispersed();
+        let write_behind: Arc<WriteBehind> =
+            WriteBehind::new(Arc::clone(&volume), writes_behind, Arc::clone(buffers), spawner.clone());
+        Self { volume, sharding, write_behind }
     }
 
     /// The sharding layer's section of a statedump.
@@ -95,7 +110,7 @@ impl FileSystem {
         }
         match &self.sharding {
             Some(sharding) => Box::pin(sharding.lookup(caller, parent, name)).await,
-            None => self.volume.lookup(caller, parent, name).await,
+            None => self.lookup_drained(caller, parent, name).await,
         }
     }
 
@@ -140,6 +155,7 @@ impl FileSystem {
     /// # Errors
     /// Those of [`Volume::unlink`].
     pub async fn unlink(&self, caller: &Caller<'_>, parent: &Inode, name: &[u8]) -> Result<(), Errno> {
+        self.drain_named(caller, &[(parent, name)]).await;
         match &self.sharding {
             Some(sharding) => Box::pin(sharding.unlink(caller, parent, name)).await,
             None => self.volume.unlink(caller, parent, name).await,
@@ -156,6 +172,7 @@ impl FileSystem {
         old: (&Inode, &[u8]),
         new: (&Inode, &[u8]),
     ) -> Result<(), Errno> {
+        self.drain_named(caller, &[old, new]).await;
         match &self.sharding {
             Some(sharding) => Box::pin(sharding.rename(caller, old, new)).await,
             None => self.volume.rename(caller, old, new).await,
@@ -172,6 +189,7 @@ impl FileSystem {
         inode: Arc<Inode>,
         flags: u32,
     ) -> Result<Arc<Handle>, Errno> {
+        let _exclusion: Exclusion<'_> = self.write_behind.exclude(inode.gfid).await;
         match &self.sharding {
             Some(sharding) => Box::pin(sharding.open(caller, inode, flags)).await,
             None => self.volume.open(caller, inode, flags).await,
@@ -205,6 +223,7 @@ impl FileSystem {
         parent: &Inode,
         name: &[u8],
     ) -> Result<Iatt, Errno> {
+        let _exclusion: Exclusion<'_> = self.write_behind.exclude(inode.gfid).await;
         match self.intact(inode).await? {
             Some(sharded) => Box::pin(sharded.with_size(self.volume.link(caller, inode, parent, name))).await,
             None => self.volume.link(caller, inode, parent, name).await,
@@ -216,6 +235,7 @@ impl FileSystem {
     /// # Errors
     /// Those of [`Volume::attributes`].
     pub async fn attributes(&self, caller: &Caller<'_>, inode: &Arc<Inode>) -> Result<Iatt, Errno> {
+        self.write_behind.drain(inode.gfid).await;
         match self.intact(inode).await? {
             Some(sharded) => Box::pin(sharded.attributes()).await,
             None => self.volume.attributes(caller, inode).await,
@@ -232,6 +252,7 @@ impl FileSystem {
         inode: &Arc<Inode>,
         changes: &SetAttributes,
     ) -> Result<Iatt, Errno> {
+        let _exclusion: Exclusion<'_> = self.write_behind.exclude(inode.gfid).await;
         match self.intact(inode).await? {
             Some(sharded) => Box::pin(sharded.set_attributes(caller, changes)).await,
             None => self.volume.set_attributes(caller, inode, changes).await,
@@ -243,6 +264,7 @@ impl FileSystem {
     /// # Errors
     /// Those of [`Volume::truncate`], and EIO if the file is damaged.
     pub async fn truncate(&self, caller: &Caller<'_>, inode: &Arc<Inode>, size: u64) -> Result<Iatt, Errno> {
+        let _exclusion: Exclusion<'_> = self.write_behind.exclude(inode.gfid).await;
         match self.file((inode, None)).await? {
             Some(file) => Box::pin(file.truncate(caller, size)).await,
             None => self.volume.truncate(caller, inode, size).await,
@@ -259,6 +281,7 @@ impl FileSystem {
         handle: &Handle,
         size: u64,
     ) -> Result<Iatt, Errno> {
+        let _exclusion: Exclusion<'_> = self.write_behind.exclude(handle.inode.gfid).await;
         match self.open_file(handle).await? {
             Some(file) => Box::pin(file.truncate(caller, size)).await,
             None => self.volume.truncate_open(caller, handle, size).await,
@@ -276,6 +299,7 @@ impl FileSystem {
         offset: u64,
         size: u32,
     ) -> Result<ReadBytes, Errno> {
+        self.write_behind.drain(handle.inode.gfid).await;
         match self.open_file(handle).await? {
             Some(file) => Box::pin(file.read(caller, offset, size)).await,
             None => self.volume.read(caller, handle, offset, size).await,
@@ -293,6 +317,8 @@ impl FileSystem {
         offset: u64,
         bytes: &[u8],
     ) -> Result<Iatt, Errno> {
+        let _exclusion: Exclusion<'_> = self.write_behind.exclude(handle.inode.gfid).await;
+        handle.writer.check_write()?;
         match self.open_file(handle).await? {
             Some(file) => Box::pin(file.write(caller, offset, bytes)).await,
             None => self.volume.write(caller, handle, offset, bytes).await,
@@ -304,6 +330,7 @@ impl FileSystem {
     /// # Errors
     /// Those of [`Volume::finish_append`], and EIO if the file is damaged.
     pub async fn finish_append(&self, handle: &Handle, offset: u64, bytes: &[u8]) -> Result<bool, Errno> {
+        let _exclusion: Exclusion<'_> = self.write_behind.exclude(handle.inode.gfid).await;
         match self.open_file(handle).await? {
             Some(file) => Box::pin(file.finish_append(offset, bytes)).await,
             None => self.volume.finish_append(handle, offset, bytes).await,
@@ -321,6 +348,7 @@ impl FileSystem {
         what: Allocation,
         range: (u64, u64),
     ) -> Result<(), Errno> {
+        let _exclusion: Exclusion<'_> = self.write_behind.exclude(handle.inode.gfid).await;
         match self.open_file(handle).await? {
             Some(file) => Box::pin(file.allocate(caller, what, range)).await,
             None => self.volume.allocate(caller, handle, what, range).await,
@@ -338,6 +366,7 @@ impl FileSystem {
         offset: u64,
         finds_hole: bool,
     ) -> Result<u64, Errno> {
+        self.write_behind.drain(handle.inode.gfid).await;
         match self.open_file(handle).await? {
             Some(file) => Box::pin(file.seek(caller, offset, finds_hole)).await,
             None => self.volume.seek(caller, handle, offset, finds_hole).await,
@@ -349,10 +378,12 @@ impl FileSystem {
     /// # Errors
     /// Those of [`Volume::fsync`], and EIO if the file is damaged.
     pub async fn fsync(&self, caller: &Caller<'_>, handle: &Handle, data_only: bool) -> Result<(), Errno> {
-        match self.open_file(handle).await? {
+        self.write_behind.drain(handle.inode.gfid).await;
+        let synced: Result<(), Errno> = match self.open_file(handle).await? {
             Some(file) => Box::pin(file.fsync(caller, data_only)).await,
             None => self.volume.fsync(caller, handle, data_only).await,
-        }
+        };
+        handle.writer.take_failure().and(synced)
     }
 
     /// Handles close(2).
@@ -360,8 +391,9 @@ impl FileSystem {
     /// # Errors
     /// Those of [`Volume::flush`].
     pub async fn flush(&self, caller: &Caller<'_>, handle: &Handle) -> Result<(), Errno> {
+        self.write_behind.close(handle).await;
         self.settle(handle).await;
-        self.volume.flush(caller, handle).await
+        self.volume.flush(caller, handle).await.and(handle.writer.check_close())
     }
 
     /// Ends the transactions that this client keeps open on a file, before a graph switch or an upgrade.
@@ -372,6 +404,8 @@ impl FileSystem {
 
     /// Closes an open file on the bricks.
     pub async fn release(&self, handle: &Handle) {
+        self.write_behind.close(handle).await;
+        handle.writer.release();
         match &self.sharding {
             Some(sharding) => Box::pin(sharding.release(handle)).await,
             None => self.volume.release(handle).await,
@@ -390,6 +424,7 @@ impl FileSystem {
         value: Option<&[u8]>,
         flags: u32,
     ) -> Result<(), Errno> {
+        let _exclusion: Exclusion<'_> = self.write_behind.exclude(inode.gfid).await;
         if self.sharding.is_some() && name.starts_with(SHARD_XATTR_PREFIX.as_bytes()) {
             return Err(Errno::PERM);
         }
@@ -416,6 +451,9 @@ impl FileSystem {
     /// The inode and attributes of a listed entry, if they can be trusted without a lookup.
     pub fn resolve_entry(&self, named: &DirEntry) -> Option<(Arc<Inode>, Iatt)> {
         let inode: Arc<Inode> = self.volume.inode_of_entry(named)?;
+        if self.write_behind.buffered_files().contains(&inode.gfid) {
+            return None;
+        }
         let attributes: Iatt = match &self.sharding {
             Some(sharding) => sharding.attributes_of_entry(&inode, named)?,
             None => named.attributes.clone(),

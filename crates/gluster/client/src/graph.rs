@@ -47,6 +47,8 @@ pub struct Graph {
     pub(crate) shard: Option<ShardOptions>,
     /// The volfile has `performance/open-behind`.
     pub(crate) opens_behind: bool,
+    /// The volfile has `performance/write-behind`, without `pass-through`.
+    pub(crate) writes_behind: bool,
 }
 
 /// A child of DHT: a replica set, a disperse set or a single brick.
@@ -163,7 +165,11 @@ impl Graph {
         let mut top =
             Node::last(translators).ok_or_else(|| Unsupported::Below("volume".to_owned()))?.effective()?;
         let opens_behind: bool = translators.iter().any(|it| it.kind == "performance/open-behind");
-        let mut graph = Self { opens_behind, ..Self::default() };
+        let is_active = |kind: &str| {
+            translators.iter().any(|it| it.kind == kind && it.flag("pass-through") != Some(true))
+        };
+        let mut graph =
+            Self { opens_behind, writes_behind: is_active("performance/write-behind"), ..Self::default() };
         if top.volume.kind == "features/shard" && top.volume.subvolumes.len() == 1 {
             graph.shard = Some(ShardOptions::new(top.volume).map_err(Unsupported::Option)?);
             top = top.children()?[0].effective()?;

@@ -7,7 +7,10 @@ use gluster_format::fop::{ANONYMOUS_FD, LockRange};
 
 use crate::connection_snapshot::ConnectionSnapshot;
 use crate::inode::Inode;
+use crate::write_behind::WriterState;
 
+/// The mask of the access mode in open flags. Its bits are zero for a read-only open.
+pub(crate) const O_ACCMODE: u32 = 3;
 pub(crate) const O_TRUNC: u32 = 0o1000;
 pub(crate) const O_APPEND: u32 = 0o2000;
 /// The open flag `O_DSYNC`, which `O_SYNC` includes.
@@ -76,6 +79,7 @@ pub struct Handle {
     /// The flags with which the file is open on the bricks.
     pub(crate) flags: u32,
     opened: Mutex<HandleState>,
+    pub(crate) writer: WriterState,
     /// Serializes reopening the file on reconnected bricks.
     pub(crate) reopen_lock: futures_util::lock::Mutex<()>,
 }
@@ -107,7 +111,13 @@ impl Handle {
             degraded_uses: 0,
             withheld_flags: 0,
         };
-        let handle = Arc::new(Self { inode, flags, opened: opened.into(), reopen_lock: ().into() });
+        let handle = Arc::new(Self {
+            inode,
+            flags,
+            opened: opened.into(),
+            writer: WriterState::default(),
+            reopen_lock: ().into(),
+        });
         handle.inode.register_handle(&handle);
         handle
     }
@@ -120,12 +130,17 @@ impl Handle {
         (handle.opened().locks, handle.opened().has_lost_locks) = (old.locks.clone(), old.has_lost_locks);
         handle.withhold_flags(old.withheld_flags);
         drop(old);
+        handle.writer.adopt(&self.writer);
         handle
     }
 
     /// The flags passed to open(2).
     pub fn open_flags(&self) -> u32 {
         self.flags | self.opened().withheld_flags
+    }
+
+    pub(crate) const fn is_writable(&self) -> bool {
+        self.flags & O_ACCMODE != 0
     }
 
     pub(crate) fn withhold_flags(&self, flags: u32) {

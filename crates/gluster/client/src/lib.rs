@@ -35,9 +35,10 @@ mod spawner;
 mod state;
 mod transport;
 mod volume;
+mod write_behind;
 
 pub use errno::Errno;
-pub use file_system::FileSystem;
+pub use file_system::{FileSystem, Resources};
 pub use graph::{Graph, Unsupported};
 pub use handle::Handle;
 pub use inode::Inode;
@@ -52,3 +53,4 @@ pub use volume::{
     Allocation, BrickPosition, DirEntry, DirStream, DirectoryQuota, FileName, QuotaCrawl, ReadBytes,
     SetAttributes, Volume,
 };
+pub use write_behind::{Buffer, BufferStore, WriteFailure, files_to_reclaim};

@@ -22,6 +22,7 @@ mod short_writes;
 mod state;
 mod thin_arbiter;
 mod transaction;
+mod write_delegations;
 
 use std::sync::{Arc, Weak};
 
@@ -76,6 +77,7 @@ pub(crate) struct Replicate {
     blames: readable::BlameCounter,
     missed_lookups: missed_lookups::MissedLookups,
     lock_pid: lock::LockPid,
+    pinned: write_delegations::PinnedFiles,
     self_heal: heal::SelfHeal,
     read_policy: read_child::ReadPolicy,
     transport: Arc<dyn Transport>,
@@ -137,6 +139,7 @@ impl Replicate {
             blames: readable::BlameCounter::default(),
             missed_lookups: missed_lookups::MissedLookups::new(subvolume.bricks.len()),
             lock_pid: lock::LockPid::default(),
+            pinned: write_delegations::PinnedFiles::default(),
             self_heal: heal::SelfHeal::new(subvolume, transport.heal_unit_bytes(), this),
             read_policy: read_child::ReadPolicy::new(options, subvolume.bricks.len(), &*transport),
             transport,

@@ -13,6 +13,7 @@ mod replies;
 mod sweep;
 #[cfg(test)]
 mod tests;
+mod write_delegations;
 
 use std::time::Duration;
 
@@ -29,12 +30,11 @@ use cache::Cache;
 pub use cache::CachedDirEntry;
 use locks::Locks;
 use sweep::Sweep;
+use write_delegations::WriteDelegations;
 
+use crate::handle::O_ACCMODE;
 use crate::replicate::BEFORE_POST_OP;
 use crate::transport::RawReply;
-
-/// The mask `O_ACCMODE`. Its bits are zero for a read-only open.
-const O_ACCMODE: u32 = 3;
 
 /// The limit on requests that the client has answered locally under a lease and holds back for its next call
 /// to the brick. Locally granted locks that the brick must be told about do not count.
@@ -69,6 +69,8 @@ pub struct InFlightCall {
     /// The directory entries that this call to a brick changes, each as parent gfid and name.
     names: Vec<(Gfid, Vec<u8>)>,
     lock: Option<locks::LockRequest>,
+    /// The file for which the call requests a write delegation.
+    write_delegation: Option<Gfid>,
 }
 
 /// Whether leases guarantee that what a brick connection has reported about an inode is still valid.
@@ -95,6 +97,7 @@ pub struct Session {
     cache: Cache,
     locks: Locks,
     sweep: Sweep,
+    writes: WriteDelegations,
     deferred: Vec<Deferred<'static>>,
     returned: Vec<Gfid>,
     preludes: u64,
@@ -197,6 +200,7 @@ impl Session {
             CompoundPurpose::Request(request) => (Some(request), None),
             CompoundPurpose::Survey(survey) => (None, Some(survey.clone())),
             CompoundPurpose::Renewal => {
+                self.end_idle_write_delegations(now);
                 self.cache.returnable(now, RETURNED_MAX).into_iter().for_each(|gfid| self.return_lease(gfid));
                 (None, None)
             }
@@ -211,7 +215,9 @@ impl Session {
         };
         self.preludes += u64::from(compound.has_prelude());
         compound.write(to);
-        request.inspect(|request| request.write(to));
+        let (write_delegation, extended): (Option<Gfid>, Option<Request<'_>>) =
+            request.and_then(|request| self.writes.add_request(request)).unzip();
+        extended.as_ref().or(request).inspect(|request| request.write(to));
         let footprint = request.and_then(Request::footprint);
         let changed = footprint.filter(|footprint| footprint.effect == Effect::Changes);
         let names = changed.iter().flat_map(|footprint| footprint.names());
@@ -223,6 +229,7 @@ impl Session {
             inodes: footprint.iter().flat_map(|footprint| footprint.inodes()).collect(),
             names: names.map(|(directory, name)| (directory, name.to_vec())).collect(),
             lock,
+            write_delegation,
         };
         self.cache.note_call(&mut sent);
         sent
@@ -244,6 +251,9 @@ impl Session {
         answer.results = answer.record.len() - from.rest().len();
         // Any recall that the brick sent before this call has arrived ahead of the reply.
         self.valid_until = self.valid_until.max(sent.time + TERM);
+        if let Some(gfid) = sent.write_delegation {
+            self.receive_write_delegation(&gfid, sent.moment, &answer);
+        }
         if let Some(lock) = sent.lock {
             self.locks.note_reply(&lock, answer.status().is_ok());
         }
@@ -278,8 +288,13 @@ impl Session {
     }
 
     /// Arranges for the next call to give the lease on `gfid` back to the brick. That call first tells the
-    /// brick about the locks that this client granted locally while it held the lease.
+    /// brick about the locks that this client granted locally while it held the lease. If the file has buffered
+    /// changes, this happens after their flush.
     pub fn return_lease(&mut self, gfid: Gfid) {
+        if self.writes.postpones_return(&gfid) {
+            self.cache.recall(gfid);
+            return;
+        }
         self.cache.note_returned(gfid);
         self.locks.announce(&gfid, &mut self.deferred);
         self.returned.push(gfid);
@@ -293,7 +308,7 @@ impl Session {
 
     /// Whether this brick connection holds no leases to renew and has nothing waiting to be sent.
     pub fn is_idle(&self) -> bool {
-        self.cache.is_empty() && !self.has_prelude()
+        self.cache.is_empty() && self.writes.is_empty() && !self.has_prelude()
     }
 
     /// The next page to fetch before the directory can be listed from the cache. `None` if the cache is

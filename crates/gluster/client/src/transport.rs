@@ -7,11 +7,10 @@ use std::time::Duration;
 use futures_channel::oneshot;
 use gluster_format::Gfid;
 use gluster_format::fop::Request;
-use gluster_format::lease::Survey;
 use gluster_format::rpc::Caller;
 use gluster_format::xdr::{Reader, Xdr};
 
-use crate::{Errno, Session};
+use crate::{CompoundPurpose, Errno, Session};
 
 /// A background task for [`Transport::spawn`].
 pub type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
@@ -33,12 +32,12 @@ pub trait Transport: Send + Sync {
     /// on the clock by which they expire. Does nothing if leases were not negotiated with the brick.
     fn with_session(&self, _brick: usize, _look: &mut dyn FnMut(&mut Session, Duration)) {}
 
-    /// Fetches a page of a directory, with leases, into a brick's session cache.
-    fn prefetch_directory(
+    /// Sends a survey or a renewal. The receiver is cancelled if the connection has no session.
+    fn call_session(
         &self,
         _brick: usize,
         _caller: &Caller<'_>,
-        _survey: &Survey,
+        _purpose: CompoundPurpose<'_>,
     ) -> oneshot::Receiver<RawReply> {
         oneshot::channel().1
     }

@@ -128,6 +128,10 @@ impl Volume {
         }
     }
 
+    pub(crate) fn subvolumes(&self) -> &[Arc<Replicate>] {
+        &self.subvolumes
+    }
+
     /// Subvolume `at` as the layer below sees it, if the volume is dispersed.
     fn disperse_set(&self, at: usize) -> Option<&Arc<DisperseSet>> {
         self.disperse_sets().get(at)
@@ -198,6 +202,14 @@ impl Volume {
     fn with_timestamp<'a>(&self, caller: &Caller<'a>, changes: u32) -> Caller<'a> {
         let (s, nsec) = self.transport.now();
         Caller { time: Some(CallTime { s, nsec, changes }), ..caller.clone() }
+    }
+
+    /// Like [`Self::with_timestamp`], but keeps a time that the caller has.
+    fn with_own_timestamp<'a>(&self, caller: &Caller<'a>, changes: u32) -> Caller<'a> {
+        match caller.time {
+            Some(time) => Caller { time: Some(CallTime { changes, ..time }), ..caller.clone() },
+            None => self.with_timestamp(caller, changes),
+        }
     }
 
     /// Enters the result of a lookup on subvolume `at` in the inode table.

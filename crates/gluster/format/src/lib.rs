@@ -23,6 +23,7 @@ pub mod rpc;
 pub mod statistics;
 pub mod store;
 pub mod volfile;
+pub mod write_delegation;
 pub mod xdr;
 
 pub use malformed::Malformed;

@@ -18,7 +18,6 @@ use futures_channel::oneshot;
 use gluster_client::{self as client, CompoundPurpose, RawReply, Session, Task, Transport};
 use gluster_format::Gfid;
 use gluster_format::fop::Request;
-use gluster_format::lease::Survey;
 use gluster_format::rpc::Caller;
 use gluster_format::volfile::Volume;
 use gluster_rpc::TlsConfig;
@@ -353,13 +352,13 @@ impl Transport for BrickConnections {
         self.current(brick).and_then(|connection| connection.with_session(|session| look(session, uptime())));
     }
 
-    fn prefetch_directory(
+    fn call_session(
         &self,
         brick: usize,
         caller: &Caller<'_>,
-        survey: &Survey,
+        purpose: CompoundPurpose<'_>,
     ) -> oneshot::Receiver<RawReply> {
-        self.send(brick, caller, CompoundPurpose::Survey(survey), &[])
+        self.send(brick, caller, purpose, &[])
     }
 
     fn connection(&self, brick: usize) -> Option<u32> {

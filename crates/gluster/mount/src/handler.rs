@@ -29,7 +29,7 @@ use std::time::{Duration, Instant};
 use async_lock::{RwLock, RwLockReadGuard};
 use fuse::abi::{AttrOut, InitFlags, OpenOut};
 use fuse::{Answer, Call, Errno, Operation, Request, Server};
-use gluster_client::{DirStream, FileSystem, Handle, Inode};
+use gluster_client::{DirStream, FileSystem, Handle, Inode, WriteFailure};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, ROOT};
@@ -113,8 +113,9 @@ pub struct Handler {
     locks: Mutex<LockRecords>,
     waiters: Mutex<Waiters>,
     closing: Closing,
-    /// Serializes reopening the files that the previous daemon process had open.
-    reclaiming: async_lock::Mutex<()>,
+    /// Serializes reopening the files that the previous daemon process had open. Holds the failures of that
+    /// process's buffered changes, until all of those files are open.
+    reclaiming: async_lock::Mutex<Vec<Arc<WriteFailure>>>,
     /// Serializes the migrations that applications ask for.
     migrating: async_lock::Mutex<()>,
     /// Every running FUSE request holds this lock shared. A daemon upgrade takes it exclusively, to wait for
@@ -192,6 +193,7 @@ impl Handler {
 
     /// Switches to a new graph, and carries over the inodes and files that the kernel has open.
     pub async fn switch_graph(&self, volume: &Arc<FileSystem>) {
+        self.volume().await.stop_buffering().await;
         let mut current = self.current.write().await;
         let before = std::mem::replace(&mut *current, Arc::clone(volume));
         self.is_distributed.store(volume.is_distributed(), Relaxed);
@@ -324,7 +326,7 @@ impl Handler {
             Operation::Getattr(_) => {
                 Ok(self.attributes(&volume.attributes(caller, &inode).await.map_err(to_fuse_errno)?))
             }
-            Operation::Setattr(args) => self.set_attributes(caller, volume, &inode, args).await,
+            Operation::Setattr(args) => self.set_attributes(caller, volume, &inode, args, pending).await,
             Operation::Readlink => {
                 Ok(Answer::Bytes(volume.read_link(caller, &inode).await.map_err(to_fuse_errno)?))
             }

@@ -2,7 +2,7 @@
 
 use std::fs::File;
 use std::io;
-use std::os::fd::{AsFd, BorrowedFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::fs::FileExt;
 use std::sync::Mutex;
 
@@ -59,6 +59,17 @@ impl HandoverStore {
         let table = Table::new(name)?;
         self.save(name, &[], &[table.as_fd()])?;
         Ok(table)
+    }
+
+    /// The memfd of this name, or a new and empty one if the previous worker had none.
+    pub fn memory(&mut self, name: &str) -> io::Result<OwnedFd> {
+        if let Some(fd) = self.inherited.iter_mut().find(|kept| kept.name == name).and_then(|it| it.fds.pop())
+        {
+            return Ok(fd);
+        }
+        let fd: OwnedFd = memfd_create(name, MemfdFlags::CLOEXEC)?;
+        self.save(name, &[], &[fd.as_fd()])?;
+        Ok(fd)
     }
 
     /// The mount ID that the previous worker process used, or a new one for a new mount.

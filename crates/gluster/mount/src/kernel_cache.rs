@@ -7,6 +7,7 @@
 mod page_sources;
 mod thread_pool;
 
+use std::cell::Cell;
 use std::collections::{HashSet, VecDeque};
 use std::ffi::OsStr;
 use std::os::fd::AsRawFd;
@@ -35,6 +36,7 @@ const REPLY_GRACE: Duration = Duration::from_millis(20);
 /// Records when the handling of a FUSE request began and when its reply was sent, to decide whether leases
 /// allow the kernel to cache the reply. The reply counts as sent when this is dropped.
 pub struct PendingReply {
+    is_estimate: Cell<bool>,
     since: LogicalTime,
     answered_at: Arc<OnceLock<Duration>>,
 }
@@ -43,7 +45,12 @@ impl PendingReply {
     /// Records that the handling of a FUSE request begins now. Call it before consulting bricks or lease
     /// caches.
     pub fn new() -> Self {
-        Self { since: LogicalTime::now(), answered_at: Arc::default() }
+        Self { is_estimate: Cell::new(false), since: LogicalTime::now(), answered_at: Arc::default() }
+    }
+
+    /// Keeps the kernel from caching the reply's attributes.
+    pub fn mark_as_estimate(&self) {
+        self.is_estimate.set(true);
     }
 }
 
@@ -119,6 +126,9 @@ impl KernelCache {
         node: u64,
         name: Option<&OsStr>,
     ) -> Option<Duration> {
+        if pending.is_estimate.get() {
+            return Some(Duration::ZERO);
+        }
         let gfid = self.nodes.gfid(node)?;
         // A recall either precedes this lock, and ends the coverage, or finds the entry recorded under it.
         let mut cached = locked(&self.cached);

@@ -38,6 +38,7 @@ mod tcp;
 mod volfile;
 mod volfile_servers;
 mod worker;
+mod write_buffers;
 
 pub use glfsheal::{command_line as glfsheal_command_line, glfsheal};
 pub use glusterfs::{command_line as glusterfs_command_line, glusterfs};

@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use gluster_client::{self as client, FileSystem, Graph, Spawner, Volume};
+use gluster_client::{self as client, FileSystem, Graph, Resources, Volume};
 use gluster_conf::client_options;
 use gluster_format::volfile::{self, Volume as Translator};
 use mount_options::glusterfs::TranslatorOption;
@@ -205,7 +205,7 @@ impl Volfile {
     pub fn build_for_mount(
         &self,
         connections: &Arc<BrickConnections>,
-        spawner: &Spawner,
+        resources: &Resources,
     ) -> Result<(Arc<FileSystem>, Vec<usize>), DaemonError> {
         if self.graph.is_sharded() && connections.subdirectory.get().is_some() {
             let reason: &str =
@@ -213,7 +213,7 @@ impl Volfile {
             return Err(Findings::refusal("features.shard", reason).into());
         }
         let (volume, bricks) = self.build(connections)?;
-        Ok((Arc::new(FileSystem::new(&self.graph, volume, spawner)), bricks))
+        Ok((Arc::new(FileSystem::new(&self.graph, volume, resources)), bricks))
     }
 }
 

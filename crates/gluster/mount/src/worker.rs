@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_executor::block_on;
-use gluster_client::{FileSystem, Inode, Spawner};
+use gluster_client::{FileSystem, Inode, Resources, Spawner, files_to_reclaim};
 use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, ROOT};
 use mount_options::Mistake;
@@ -28,6 +28,7 @@ use crate::options::MountRequest;
 use crate::portmap::BRICK_PORTS;
 use crate::statedump;
 use crate::volfile::{self, Volfile};
+use crate::write_buffers::WriteBuffers;
 use attach::attach;
 use follower::VolfileFollower;
 
@@ -53,12 +54,14 @@ pub fn serve(request: &MountRequest) -> Result<(), DaemonError> {
         connections.exempt_from_squashing();
     }
     connections.set_timestamp_mode(volfile.times());
+    let (buffers, inherited) = WriteBuffers::open(&mut store).map_err(DaemonError::Supervisor)?;
     // A lease covers one brick's copy of a file, and a fragment is not a copy.
     if request.cache_bytes > 0 && !volfile.graph().is_dispersed() {
-        connections.enable_leases(request.cache_bytes);
+        connections.enable_leases(request.cache_bytes, files_to_reclaim(&inherited));
     }
     let (spawner, background) = Spawner::new();
-    let (volume, subdirectory) = connect(&request.subdirectory, &volfile, &connections, &store, &spawner)?;
+    let resources: Resources = Resources { spawner, buffers: Arc::new(buffers) };
+    let (volume, subdirectory) = connect(&request.subdirectory, &volfile, &connections, &store, &resources)?;
     let (server, root) = match store.session().map_err(DaemonError::Resume)? {
         Some(server) => (server, None),
         None => {
@@ -69,13 +72,13 @@ pub fn serve(request: &MountRequest) -> Result<(), DaemonError> {
     let handler = Handler::new(&connections, volume, root, request, &server, &mut store);
     let (handler, store) = (Arc::new(handler.map_err(DaemonError::Supervisor)?), Arc::new(store));
     if store.is_successor {
-        block_on(handler.take_over());
+        block_on(handler.take_over(inherited));
     } else {
         store.save_session(&server).map_err(DaemonError::Supervisor)?;
     }
     handler.set_translators(volfile.translators());
     handler.set_findings(volfile.findings().clone());
-    let follower = VolfileFollower::new(request, &volfile, &handler, &connections, &store, spawner);
+    let follower = VolfileFollower::new(request, &volfile, &handler, &connections, &store, resources);
     // Stay on hold unless this version can serve the newer volfile. The reasons appear in the status report.
     let _ = held_text.as_deref().map(|text| follower.apply(text));
     let registration = register_status(request, &handler, &connections);
@@ -134,12 +137,12 @@ fn connect<'a>(
     volfile: &Volfile,
     connections: &Arc<BrickConnections>,
     store: &HandoverStore,
-    spawner: &Spawner,
+    resources: &Resources,
 ) -> Result<(Arc<FileSystem>, &'a str), DaemonError> {
     let path: String =
         subdirectory.split('/').filter(|name| !name.is_empty()).flat_map(|name| ["/", name]).collect();
     if !store.is_confined() {
-        let (volume, _) = volfile.build_for_mount(connections, spawner)?;
+        let (volume, _) = volfile.build_for_mount(connections, resources)?;
         if path.is_empty() || store.is_successor || !connections.is_refused() {
             return Ok((volume, subdirectory));
         }
@@ -147,7 +150,7 @@ fn connect<'a>(
         store.save_confined().map_err(DaemonError::Supervisor)?;
     }
     let _ = connections.subdirectory.set(path);
-    Ok((volfile.build_for_mount(connections, spawner)?.0, ""))
+    Ok((volfile.build_for_mount(connections, resources)?.0, ""))
 }
 
 /// Fetches the volfile from the first server that provides it, or reads it from the source path.

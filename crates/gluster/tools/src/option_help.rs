@@ -119,6 +119,8 @@ const HELP: &[(&str, &str)] = &[
     ),
     ("network.ping-timeout", "How long a brick may be silent before a client disconnects"),
     ("performance.open-behind", "Open files for reading without a call to the bricks"),
+    ("performance.write-behind", "Buffer the writes to a file that no other client uses"),
+    ("performance.write-behind-pass-through", "With `on`, the same as `performance.write-behind off`"),
     ("rebalance.ensure-durability", "Flush a copy before a rebalance removes its source"),
     ("server.all-squash", "Map all users to the anonymous user"),
     ("server.allow-insecure", "With `off`, bricks admit addresses only from a port below 1024"),

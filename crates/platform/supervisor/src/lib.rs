@@ -9,6 +9,7 @@
 
 mod message;
 pub mod mount;
+mod slab;
 mod supervise;
 mod table;
 
@@ -19,6 +20,7 @@ use std::time::Duration;
 use rustix::net::sockopt::{self, Timeout};
 
 use message::{Kind, Message};
+pub use slab::{Slab, SlabBuffer};
 pub use supervise::{StuckPolicy, SupervisorError, WorkerExit, supervise, supervise_forwarding};
 pub use table::{Slot, Table};
 

@@ -56,6 +56,7 @@ fn volume(subvolumes: usize, replication: Replication) -> Shape {
         shards_late: false,
         block_bytes: NUMBER_BYTES,
         locks_eagerly: true,
+        writes_behind: false,
         ..Shape::new(0)
     }
 }

@@ -43,6 +43,9 @@ impl World {
             if self.rng.chance(50) { serving } else { self.rng.below(self.servers.len() as u64) as usize };
         match self.rng.pick(&self.shape.faults) {
             Fault::Disconnect => self.disconnect(client, brick),
+            Fault::KillClient if self.shape.buffers_writes() && self.rng.chance(20) => {
+                self.cut_client_power(client)
+            }
             Fault::KillClient => self.kill_client(client),
             Fault::KillBrick => {
                 self.kill_brick(brick);
@@ -131,6 +134,7 @@ impl World {
             return;
         }
         self.note(|| format!("== b{brick} is killed"));
+        (0..self.shape.mounts).for_each(|client| self.lose_delegations(client, brick));
         // Leases rely on clients learning of this before the brick serves again.
         let mut known_at = self.now;
         for number in 0..self.connections.len() {

@@ -85,11 +85,13 @@ struct Operation {
     is_exposed: bool,
     /// The client lost a connection during the operation, which it may have repeated.
     is_disturbed: bool,
+    /// The operation is still buffered, and a quorum of bricks has lost its write delegation.
+    is_endangered: bool,
 }
 
 impl Operation {
     const fn is_certain(&self) -> bool {
-        self.is_acknowledged && !self.is_exposed
+        self.is_acknowledged && !self.is_exposed && !self.is_endangered
     }
 }
 
@@ -182,6 +184,7 @@ impl History {
             is_durable: false,
             is_exposed: false,
             is_disturbed: false,
+            is_endangered: false,
         });
         id
     }
@@ -189,6 +192,14 @@ impl History {
     pub fn end(&mut self, id: Id, end: u64, is_acknowledged: bool) {
         let operation = &mut self.operations[id as usize - 1];
         (operation.span.end, operation.is_acknowledged) = (end, is_acknowledged);
+    }
+
+    pub fn set_endangered(&mut self, id: Id, is_endangered: bool) {
+        self.operations[id as usize - 1].is_endangered = is_endangered;
+    }
+
+    pub fn is_acknowledged(&self, id: Id) -> bool {
+        self.operations[id as usize - 1].is_acknowledged
     }
 
     /// Records the mode in a MKDIR call for `name`. A crash can leave that directory without a gfid.

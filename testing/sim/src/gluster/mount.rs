@@ -8,7 +8,9 @@ use std::pin::pin;
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
-use gluster_client::{Errno, FileSystem, Graph, Handle, Inode, Spawner, Transport, Volume};
+use gluster_client::{
+    Errno, FileSystem, Graph, Handle, Inode, Resources, Spawner, Transport, Volume, WriteFailure,
+};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
@@ -56,13 +58,24 @@ impl Mount {
     pub fn new(transport: SimTransport, graph: &Graph, spawner: &Spawner) -> Self {
         let bricks: Vec<usize> = (0..graph.bricks.len()).collect();
         let volume = Arc::new(Volume::new(graph, &bricks, Arc::new(transport.clone())));
+        let resources: Resources =
+            Resources { spawner: spawner.clone(), buffers: Arc::new(transport.clone()) };
         Self {
             transport,
-            volume: FileSystem::new(graph, volume, spawner),
+            volume: FileSystem::new(graph, volume, &resources),
             caller: Caller::default(),
             inodes: RefCell::default(),
             seen: RefCell::default(),
         }
+    }
+
+    /// Completes the buffered changes of the client's previous process, whose applications have died with it.
+    pub async fn replay(&self) {
+        self.volume
+            .replay(self.transport.inherited_buffers())
+            .await
+            .into_iter()
+            .for_each(WriteFailure::release);
     }
 
     pub fn world(&self) -> MutexGuard<'_, World> {

@@ -4,6 +4,7 @@ use std::rc::Rc;
 
 use futures_executor::LocalPool;
 use futures_util::FutureExt;
+use futures_util::future::{LocalBoxFuture, Shared};
 use futures_util::task::LocalSpawnExt;
 use gluster_client::{BrickPosition, Errno, Graph, RebalancePlan, RebalanceProgress, Spawner};
 
@@ -26,6 +27,8 @@ struct Process {
     /// Each job that runs on this simulated client holds a clone, so the reference count shows whether the
     /// client is idle.
     jobs: Rc<()>,
+    /// Completes when the changes of the previous process have been replayed. Jobs wait for it.
+    replayed: Shared<LocalBoxFuture<'static, ()>>,
 }
 
 impl Process {
@@ -35,7 +38,9 @@ impl Process {
 
     fn start(&self, job: impl AsyncFnOnce(&Mount) + 'static) {
         let (mount, running) = (Rc::clone(&self.mount), Rc::clone(&self.jobs));
+        let replayed: Shared<LocalBoxFuture<'static, ()>> = self.replayed.clone();
         self.spawn(async move {
+            replayed.await;
             job(&mount).await;
             drop(running);
         });
@@ -62,7 +67,10 @@ impl Runner {
     fn process(&self, client: usize) -> Process {
         let (spawner, background) = Spawner::new();
         let mount = Mount::new(SimTransport { world: self.world.clone(), client }, &self.graph, &spawner);
-        let process = Process { pool: LocalPool::new(), mount: Rc::new(mount), spawner, jobs: Rc::default() };
+        let mount: Rc<Mount> = Rc::new(mount);
+        let successor: Rc<Mount> = Rc::clone(&mount);
+        let replayed = async move { successor.replay().await }.boxed_local().shared();
+        let process = Process { pool: LocalPool::new(), mount, spawner, jobs: Rc::default(), replayed };
         process.spawn(background.run());
         process
     }
@@ -75,6 +83,7 @@ impl Runner {
         self.world.lock().injects_faults = false;
         self.wait(2 * S + 100 * MS);
         self.world.lock().note(|| "== at rest".into());
+        assert!(self.world.lock().write_buffers.is_empty(), "a write buffer is never freed");
         self.check_at_rest();
     }
 

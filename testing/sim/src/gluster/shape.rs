@@ -1,6 +1,7 @@
 //! Derives the volume, workload and faults from a seed. Each seed omits most kinds of action and fault, so
 //! that the remaining ones interact often (swarm testing).
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::Range;
 
@@ -81,6 +82,8 @@ pub struct Shape {
     pub block_bytes: u32,
     /// `disperse.eager-lock` and `disperse.other-eager-lock` are on.
     pub locks_eagerly: bool,
+    /// `performance.write-behind` is on.
+    pub writes_behind: bool,
 }
 
 impl Shape {
@@ -121,6 +124,7 @@ impl Shape {
             shards_late: sharding.chance(15),
             block_bytes: NUMBER_BYTES,
             locks_eagerly: true,
+            writes_behind: Rng::new(seed, 5).chance(80),
         };
         let dispersal: &mut Rng = &mut Rng::new(seed, 4);
         if dispersal.chance(30) { shape.dispersed(dispersal) } else { shape }
@@ -179,6 +183,20 @@ impl Shape {
 
     pub const fn bricks_of(&self, subvolume: usize) -> Range<usize> {
         subvolume * self.replicas()..(subvolume + 1) * self.replicas()
+    }
+
+    /// Whether a replica set or single brick can be written without the `lost` bricks.
+    pub fn has_quorum_without(&self, subvolume: usize, lost: &BTreeSet<usize>) -> bool {
+        let bricks: Range<usize> = self.bricks_of(subvolume);
+        match self.replication {
+            Replication::TwoAuto => !lost.contains(&bricks.start),
+            _ => 2 * lost.range(bricks).count() < self.replicas(),
+        }
+    }
+
+    /// Whether mounts can get write delegations.
+    pub const fn buffers_writes(&self) -> bool {
+        self.writes_behind && self.leasing != 0 && self.shard_bytes.is_none()
     }
 
     pub fn is_arbiter(&self, brick: usize) -> bool {
@@ -259,6 +277,12 @@ impl Shape {
                  option shard-lru-limit 3\n subvolumes v-dht\nend-volume\n"
             );
             top = "v-shard";
+        }
+        if self.writes_behind {
+            text += &format!(
+                "volume v-write-behind\n type performance/write-behind\n subvolumes {top}\nend-volume\n"
+            );
+            top = "v-write-behind";
         }
         text + &format!(
             "volume v-open-behind\n type performance/open-behind\n subvolumes {top}\nend-volume\n"

@@ -9,7 +9,6 @@ use gluster_client::{CompoundPurpose, RawReply, Session, Task, Transport};
 use gluster_format::Gfid;
 use gluster_format::fop::Request;
 use gluster_format::handshake::RangeContention;
-use gluster_format::lease::Survey;
 use gluster_format::program::Callback;
 use gluster_format::rpc::Caller;
 use gluster_format::xdr::{Reader, Xdr};
@@ -176,15 +175,15 @@ impl Transport for SimTransport {
         }
     }
 
-    fn prefetch_directory(
+    fn call_session(
         &self,
         brick: usize,
         caller: &Caller<'_>,
-        survey: &Survey,
+        purpose: CompoundPurpose<'_>,
     ) -> oneshot::Receiver<RawReply> {
         let mut world = self.world.lock();
         let Some(connection) = world.links[self.client].to[brick] else { return oneshot::channel().1 };
-        world.call(connection, caller, CompoundPurpose::Survey(survey), &[])
+        world.call(connection, caller, purpose, &[])
     }
 
     fn connection(&self, brick: usize) -> Option<u32> {

@@ -6,7 +6,7 @@ use gluster_client::{Errno, Handle, SetAttributes};
 use rustix::fs::OFlags;
 
 use super::blocks::{BLOCKS, contents};
-use super::history::{Key, NOTHING, Value, View, id};
+use super::history::{Id, Key, NOTHING, Value, View, id};
 use super::mount::{DIRECTORIES, FILES, Found, MODE, Mount};
 use super::xattrs::Attribute;
 use super::{MS, S};
@@ -274,7 +274,10 @@ impl Mount {
     async fn chmod(&self, found: &Found) -> Result<(), Errno> {
         let run = async |own| {
             let changes = SetAttributes { mode: Some(MODE ^ own), ..SetAttributes::default() };
-            self.volume.set_attributes(&self.caller, &found.inode, &changes).await
+            match self.volume.buffer_attributes(&self.caller, &found.inode, &changes) {
+                Some(expected) => Ok(expected),
+                None => self.volume.set_attributes(&self.caller, &found.inode, &changes).await,
+            }
         };
         self.record(vec![(Key::Mode(found.id()), Value::Own)], run).await.map(drop)
     }
@@ -287,6 +290,9 @@ impl Mount {
         };
         match self.random(10) {
             5.. if action.is_on_xattrs() => FileOp::Metadata(action),
+            7.. if matches!(action, Action::Chmod | Action::Stat) && self.world().shape.buffers_writes() => {
+                FileOp::Metadata(action)
+            }
             0 | 1 => FileOp::Read,
             2 => FileOp::Truncate(at),
             3 | 4 => FileOp::Sync { data_only: at == 0 },
@@ -294,10 +300,18 @@ impl Mount {
         }
     }
 
-    async fn use_file(&self, file: &Found, handle: &Handle, uses: Option<&[FileOp]>) -> Result<(), Errno> {
-        for turn in 0..uses.map_or_else(|| 1 + self.random(4) as usize, <[FileOp]>::len) {
+    async fn use_file(
+        &self,
+        file: &Found,
+        handle: &Arc<Handle>,
+        uses: Option<&[FileOp]>,
+    ) -> Result<(), Errno> {
+        // The first write is never buffered.
+        let uses_max: u64 = if self.world().shape.buffers_writes() { 8 } else { 4 };
+        let mut unconfirmed: Vec<Id> = Vec::new();
+        for turn in 0..uses.map_or_else(|| 1 + self.random(uses_max) as usize, <[FileOp]>::len) {
             let how = uses.map_or_else(|| self.random_use(), |uses| uses[turn]);
-            if let Err(errno) = self.use_once(file, handle, how).await {
+            if let Err(errno) = self.use_once(file, handle, how, &mut unconfirmed).await {
                 self.check_error_has_cause(errno);
             }
             // Occasionally pause for longer than a client keeps an idle eager lock.
@@ -305,10 +319,26 @@ impl Mount {
         }
         let flushed = self.volume.flush(&self.caller, handle).await;
         self.volume.release(handle).await;
-        flushed
+        flushed.map(|()| self.confirm(&unconfirmed))
     }
 
-    async fn use_once(&self, file: &Found, handle: &Handle, how: FileOp) -> Result<(), Errno> {
+    /// Checks that an fsync or close has not succeeded after the loss of one of these writes.
+    fn confirm(&self, writes: &[Id]) {
+        for write in writes {
+            assert!(
+                self.world().history.is_acknowledged(*write),
+                "the loss of write {write} is not reported"
+            );
+        }
+    }
+
+    async fn use_once(
+        &self,
+        file: &Found,
+        handle: &Arc<Handle>,
+        how: FileOp,
+        unconfirmed: &mut Vec<Id>,
+    ) -> Result<(), Errno> {
         let (volume, caller) = (&self.volume, &self.caller);
         let offset = |at| self.offset(at);
         match how {
@@ -333,7 +363,9 @@ impl Mount {
                 .map(drop),
             FileOp::Sync { data_only } => {
                 let begun = self.now();
+                let writes: Vec<Id> = std::mem::take(unconfirmed);
                 volume.fsync(caller, handle, data_only).await?;
+                self.confirm(&writes);
                 self.world().note(|| format!("-- #{} is synced", file.id()));
                 // A client flushes only the shards that it has written.
                 let only_by: Option<usize> = self.world().shape.shard_bytes.map(|_| self.client());
@@ -345,10 +377,10 @@ impl Mount {
                 writes.extend((0..=at).map(|at| (Key::Covers(file.id(), at), Value::Is(1))));
                 let block_bytes: u32 = self.world().shape.block_bytes;
                 self.record(writes, async |own| {
-                    volume.write(caller, handle, offset(at), &contents(own, block_bytes)).await
+                    volume.write_buffered(caller, handle, offset(at), &contents(own, block_bytes)).await
                 })
                 .await
-                .map(drop)
+                .map(|(write, _)| unconfirmed.push(write))
             }
         }
     }

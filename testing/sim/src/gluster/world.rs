@@ -22,6 +22,7 @@ use super::disk::Disk;
 use super::faults::FaultTrigger;
 use super::history::{History, Id, Key};
 use super::shape::{Shape, VOLUME_ID};
+use super::write_buffers::WriteBuffers;
 use super::{MS, trace};
 use crate::queue::Queue;
 use crate::rng::Rng;
@@ -125,6 +126,7 @@ pub struct World {
     pub effects: Vec<(usize, Effect)>,
     pub spawned: Vec<(usize, Task)>,
     pub history: History,
+    pub write_buffers: WriteBuffers,
     /// The simulated operation that is currently running. Its number is embedded in any gfid that is
     /// generated.
     pub creator: Option<Id>,
@@ -176,6 +178,7 @@ impl SharedWorld {
             effects: Vec::new(),
             spawned: Vec::new(),
             history: History::new(shape.subvolumes > 1),
+            write_buffers: WriteBuffers::default(),
             creator: None,
             rebalance_wakes_at: 0,
             is_rebalanced: false,
@@ -276,7 +279,13 @@ impl World {
             Event::Restart { client } => {
                 self.links[client].is_alive = true;
                 self.effects.push((client, Effect::Restarted));
-                (0..self.servers.len()).for_each(|brick| self.connect(client, brick));
+                let wanted: Vec<Gfid> = self.write_buffers.files_to_reclaim(client);
+                for brick in 0..self.servers.len() {
+                    self.connect_reclaiming(client, brick, &wanted);
+                    if self.links[client].to[brick].is_none() {
+                        self.lose_delegations(client, brick);
+                    }
+                }
             }
         }
         true
@@ -335,6 +344,9 @@ impl World {
             };
             assert!(overdue.is_empty(), "a lease of b{brick} is not returned");
             self.notify(notices);
+            let unblocked: Option<Vec<PendingReply>> =
+                self.servers[brick].brick.as_ref().map(Brick::expire_write_delegations);
+            self.grant(unblocked.unwrap_or_default());
         }
         if (TICK * count).as_nanos().is_multiple_of(Session::RENEWAL_INTERVAL.as_nanos()) {
             (0..self.connections.len())
@@ -382,6 +394,10 @@ impl World {
     }
 
     pub fn connect(&mut self, client: usize, brick: usize) {
+        self.connect_reclaiming(client, brick, &[]);
+    }
+
+    fn connect_reclaiming(&mut self, client: usize, brick: usize, wanted: &[Gfid]) {
         if self.cuts.contains(&(client, brick)) {
             return;
         }
@@ -390,18 +406,35 @@ impl World {
             return;
         }
         (links.to[brick], links.epoch) = (Some(number), links.epoch + 1);
-        let peer = Some(Client::new(ClientId(number as u64)));
+        let peer: Client = Client::new(ClientId(number as u64));
+        let session: Option<Session> =
+            self.shape.has_leases(client, brick).then(|| self.start_session((client, brick), &peer, wanted));
         self.connections.push(Connection {
             client,
             brick,
-            peer,
+            peer: Some(peer),
             waiting: Vec::new(),
-            session: self.shape.has_leases(client, brick).then(|| Session::new(REVISION)),
+            session,
             is_lingering: false,
             arrivals: [0; 2],
         });
         self.effects.push((client, Effect::Connected));
         self.note(|| format!("== c{client} has b{brick}"));
+    }
+
+    /// Does what SETVOLUME does for a mount with leases.
+    fn start_session(&mut self, (client, brick): (usize, usize), peer: &Client, wanted: &[Gfid]) -> Session {
+        // A brick waits for the end of the previous connection before it hands delegations over.
+        for number in (0..self.connections.len()).filter(|_| !wanted.is_empty()) {
+            if (self.connections[number].client, self.connections[number].brick) == (client, brick) {
+                self.end_at_brick(number);
+            }
+        }
+        let served: &Brick = self.servers[brick].brick.as_ref().expect("the brick runs");
+        let (reclaimed, unblocked): (Vec<Gfid>, Vec<PendingReply>) =
+            served.attach_mount(peer, self.write_buffers.mount_id(client), wanted);
+        self.grant(unblocked);
+        Session::new(REVISION).with_reclaimed(&reclaimed)
     }
 
     /// Closes the brick's end of a connection, which releases the client's files and locks.
@@ -422,6 +455,9 @@ impl World {
         self.connections[connection].session = None;
         self.disturbed.insert(brick);
         self.history.disturb(client);
+        if self.links[client].is_alive {
+            self.lose_delegations(client, brick);
+        }
         self.links[client].to[brick] = None;
         self.links[client].epoch += 1;
         self.effects.push((client, Effect::Woken));

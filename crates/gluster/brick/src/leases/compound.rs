@@ -136,6 +136,8 @@ impl Brick {
             let incoming = Incoming { call, xid, request, payload: from.rest(), is_compound: true };
             (own, statement) = self.serve_incoming(&incoming);
             self.record_call(request, &own, started.elapsed());
+        } else {
+            self.leases.table().extend_recalls(call.client.id);
         }
         if let Some(survey) = compound.survey.as_ref().filter(|_| own.reply.is_some()) {
             self.survey(call, survey, &mut statement);
@@ -157,6 +159,10 @@ impl Brick {
         answer: &mut Response,
     ) -> Result<(), CompoundError> {
         let (caller, request, _) = deferred.unpack()?;
+        if let Request::Lease(lease) = &request {
+            self.leases.table().end_write_delegation(client.id, &lease.gfid);
+            return Ok(());
+        }
         let marked = match (&request, request.footprint().map(|reach| reach.effect)) {
             (Request::FXattrOp(mark), _) => Some(mark.gfid),
             (_, Some(Effect::Changes)) => return Err(CompoundError::Deferred(Errno::INVAL)),

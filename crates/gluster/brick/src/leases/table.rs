@@ -1,5 +1,7 @@
 //! The lease table: holders, outstanding recalls and parked calls. Does no I/O and reads no clock.
 
+mod writers;
+
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
@@ -10,6 +12,7 @@ use gluster_format::program::Callback;
 
 use super::TICK;
 use crate::{Client, ClientId, Upcall};
+use writers::Writer;
 
 /// The maximum number of leases per client.
 const LEASES_MAX: usize = 512 << 10;
@@ -61,6 +64,9 @@ pub struct LeaseTable {
     now: Duration,
     holders: HashMap<Gfid, Vec<Holder>>,
     usage: HashMap<ClientId, Usage>,
+    writers: BTreeMap<Gfid, Writer>,
+    /// The mount of each connection that may get write delegations.
+    mounts: HashMap<ClientId, u64>,
     /// The inode and the client of each modifying or locking request in progress. There are only a few per
     /// serving thread.
     busy: Vec<(Gfid, ClientId)>,
@@ -91,10 +97,12 @@ impl LeaseTable {
     /// Recalls other clients' leases that conflict with a request. Returns whether any such lease is held.
     pub fn recall(&mut self, client: ClientId, gfid: Gfid, effect: Effect) -> bool {
         let lagging = self.lagging.get(&gfid).map(|(changer, _)| *changer);
+        let writer: Option<ClientId> = self.writer(&gfid);
         let conflicts = |holder: &Holder| match effect {
             Effect::Changes => true,
             Effect::Locks => holder.is_delegate,
-            Effect::Inspects | Effect::Reads => lagging == Some(holder.client),
+            Effect::Inspects => [lagging, writer].contains(&Some(holder.client)),
+            Effect::Reads => writer == Some(holder.client),
         };
         let is_new: bool = !self.holders.get(&gfid).into_iter().flatten().any(|holder| holder.is_recalled);
         let holders = self.holders.get_mut(&gfid).into_iter().flatten();
@@ -180,6 +188,7 @@ impl LeaseTable {
         let is_contended = self.touch(client, &gfid, false)
             || self.busy.iter().any(|(busy, by)| *busy == gfid && *by != client)
             || self.lagging.get(&gfid).is_some_and(|(changer, _)| *changer != client)
+            || self.writer(&gfid).is_some_and(|writer| writer != client)
             || self.parked.contains_key(&gfid);
         let leases = &mut self.usage.entry(client).or_default().leases;
         let holders = self.holders.get(&gfid).map_or(&[][..], Vec::as_slice);
@@ -218,8 +227,9 @@ impl LeaseTable {
         if holders.is_empty() {
             self.holders.remove(&gfid);
             self.lagging.remove(&gfid);
+            self.writers.remove(&gfid);
         }
-        self.usage.entry(client).and_modify(|usage| usage.leases -= 1);
+        self.usage.entry(client).and_modify(|usage| usage.leases = usage.leases.saturating_sub(1));
         if let Some(since) = self.recalls.remove(&(client, gfid)) {
             // Slow recalls are too far apart to add up, but must not be repeated.
             let is_slow: bool = self.now > since + TICK;
@@ -235,6 +245,8 @@ impl LeaseTable {
     /// Drops a disconnected client's leases and waiting calls. Returns the other clients' calls that were
     /// waiting for those leases, to be retried.
     pub fn remove_client(&mut self, client: ClientId) -> Vec<ParkedCall> {
+        self.mounts.remove(&client);
+        self.begin_grace(client);
         if self.usage.remove(&client).is_none() {
             return Vec::new();
         }
@@ -243,7 +255,8 @@ impl LeaseTable {
             !calls.is_empty()
         });
         let held = self.holders.iter().filter(|(_, all)| all.iter().any(|holder| holder.client == client));
-        let mut held: Vec<Gfid> = held.map(|(gfid, _)| *gfid).collect();
+        let mut held: Vec<Gfid> =
+            held.map(|(gfid, _)| *gfid).filter(|gfid| self.writer(gfid).is_none()).collect();
         // Hash table order would make simulations nondeterministic.
         held.sort_unstable();
         held.into_iter().flat_map(|gfid| self.return_lease(client, gfid)).collect()
@@ -260,6 +273,7 @@ impl LeaseTable {
         let overdue = self.recalls.iter().filter(|(_, since)| now > **since + RECALL_TIMEOUT);
         let mut overdue: Vec<ClientId> = overdue.map(|((client, _), _)| *client).collect();
         overdue.dedup();
+        self.revoke_writes(&overdue);
         overdue
     }
 }

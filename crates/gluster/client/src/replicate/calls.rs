@@ -1,5 +1,6 @@
 //! Sends one request to several bricks of a replica set.
 
+use futures_channel::oneshot;
 use gluster_format::fop::Request;
 use gluster_format::rpc::Caller;
 
@@ -18,7 +19,11 @@ impl Replicate {
         request: impl Fn(usize) -> Request<'r>,
     ) -> Replies {
         let call = |replica: usize| {
-            self.transport.call(self.bricks[replica].number, caller, &request(replica), payload)
+            let request: Request<'r> = request(replica);
+            if self.lacks_delegation(replica, &request) {
+                return oneshot::channel().1;
+            }
+            self.transport.call(self.bricks[replica].number, caller, &request, payload)
         };
         let calls: Vec<_> = bricks.iter().map(|replica| (replica, call(replica))).collect();
         let mut replies = Replies::default();

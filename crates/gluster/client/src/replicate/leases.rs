@@ -8,10 +8,10 @@ use gluster_format::rpc::Caller;
 
 use super::Replicate;
 use crate::inode::Inode;
-use crate::session::{CachedDirEntry, LeaseCoverage, LogicalTime, Session};
+use crate::session::{CachedDirEntry, CompoundPurpose, LeaseCoverage, LogicalTime, Session};
 
 impl Replicate {
-    fn with_session<T>(
+    pub(super) fn with_session<T>(
         &self,
         member: usize,
         look: impl Fn(&mut Session, Duration) -> Option<T>,
@@ -60,7 +60,10 @@ impl Replicate {
                 if last.replace(page.offset).is_some_and(|last| last == page.offset || page.offset == 0) {
                     return;
                 }
-                let _ = self.transport.prefetch_directory(self.bricks[member].number, caller, &page).await;
+                let _ = self
+                    .transport
+                    .call_session(self.bricks[member].number, caller, CompoundPurpose::Survey(&page))
+                    .await;
             }
         };
         join_all(self.up().iter().map(survey)).await;

@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use gluster_format::ROOT;
 use gluster_format::fop::{Attributes, FSetAttr, FStat, PrePost, Reply, Request, SetAttr, Stat};
 use gluster_format::iatt::{Iatt, Times};
-use gluster_format::rpc::{CallTime, Caller};
+use gluster_format::rpc::Caller;
 
 use super::layouts::ownership;
 use super::migration::PHASE_ONE_BITS;
@@ -157,10 +157,7 @@ impl Volume {
     ) -> Result<Iatt, Errno> {
         let has_owner = changes.mode.or(changes.uid).or(changes.gid).is_some();
         let flags: u32 = if has_owner { CTIME } else { 0 };
-        let caller = &match caller.time {
-            Some(time) => Caller { time: Some(CallTime { changes: flags, ..time }), ..caller.clone() },
-            None => self.with_timestamp(caller, flags),
-        };
+        let caller = &self.with_own_timestamp(caller, flags);
         let (attributes, valid) = &changes.request();
         let open = &inode.unlinked_fds();
         let set = async |at: usize, attributes: &Iatt| {

@@ -14,12 +14,9 @@ use gluster_format::rpc::Caller;
 use super::{CTIME, MTIME, Volume};
 use crate::Errno;
 use crate::brick_set::BrickSet;
-use crate::handle::{Fds, Handle, O_TRUNC};
+use crate::handle::{Fds, Handle, O_ACCMODE, O_TRUNC};
 use crate::inode::Inode;
 use crate::replicate::TransactionType;
-
-/// The mask of the access mode in open flags. Its bits are zero for a read-only open.
-const O_ACCMODE: u32 = 3;
 
 /// The xdata key that makes a brick serialize writes to a file, so that each reply shows only the effect of
 /// its own write (`GLUSTERFS_WRITE_UPDATE_ATOMIC`).
@@ -290,7 +287,7 @@ impl Volume {
                 Request::Fsync(Fsync { gfid, fd, data_only: data_only.into(), xdata })
             }
         };
-        let stamped: Caller<'_> = self.with_timestamp(caller, CTIME | MTIME);
+        let stamped: Caller<'_> = self.with_own_timestamp(caller, CTIME | MTIME);
         let (caller, payload): (&Caller<'_>, &[u8]) = match change {
             DataChange::Write { bytes, .. } => (&stamped, bytes),
             DataChange::Sync { .. } => (caller, &[]),

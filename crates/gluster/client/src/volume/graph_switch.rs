@@ -87,6 +87,7 @@ impl Volume {
     async fn open_migrated(&self, old: &Handle) -> Result<Arc<Handle>, Errno> {
         let handle = self.reclaim(self.resolve(old.inode.gfid).await?, old.flags, &old.locks()).await?;
         handle.withhold_flags(old.open_flags() & !old.flags);
+        handle.writer.adopt(&old.writer);
         Ok(handle)
     }
 

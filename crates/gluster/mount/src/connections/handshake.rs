@@ -10,6 +10,7 @@ use gluster_format::handshake::{SUBDIRECTORY_KEY, SetVolume, SetVolumeReply};
 use gluster_format::lease::FEATURE_KEY;
 use gluster_format::program::{FOP, HANDSHAKE, Handshake};
 use gluster_format::volfile::boolean;
+use gluster_format::write_delegation::{reclaim_pair, reclaims};
 use gluster_format::xdr::{Reader, Xdr};
 use gluster_rpc::TlsConfig;
 use gluster_rpc::client::{call, protocol_error};
@@ -73,7 +74,10 @@ impl BrickConnections {
         if let Some(path) = self.subdirectory.get().filter(|_| has_files) {
             dict.set(SUBDIRECTORY_KEY.as_bytes(), Value::text(path));
         }
-        if has_files && self.leasing.get().is_some() {
+        if has_files && let Some(leasing) = self.leasing.get() {
+            if let Some((key, files)) = reclaim_pair(&leasing.reclaims()) {
+                dict.set(key.as_bytes(), files);
+            }
             dict.set(FEATURE_KEY.as_bytes(), Value::Int(1));
         }
         let volume_id: Option<&OnceLock<Vec<u8>>> = self.volume_id.get().filter(|_| has_files);
@@ -99,11 +103,12 @@ impl BrickConnections {
             kept.get_or_init(|| id.to_vec());
         }
         link.liveness.attach(stream.socket())?;
+        let session = |revision: i64| Session::new(revision).with_reclaimed(&reclaims(&reply_dict));
         Connection::start(
             stream,
             &self.reactor,
             &self.volume,
-            self.leasing.get().cloned().zip(reply_dict.number(FEATURE_KEY).map(Session::new)),
+            self.leasing.get().cloned().zip(reply_dict.number(FEATURE_KEY).map(session)),
         )
     }
 }

@@ -24,9 +24,15 @@ pub struct Leasing {
     kernel: OnceLock<Arc<KernelCache>>,
     /// When a brick last connected or disconnected.
     changed: Mutex<LogicalTime>,
+    /// The files whose write delegations a new connection must reclaim, until their changes have been replayed.
+    reclaims: Mutex<Vec<Gfid>>,
 }
 
 impl Leasing {
+    pub(super) fn reclaims(&self) -> Vec<Gfid> {
+        locked(&self.reclaims).clone()
+    }
+
     /// Calls [`KernelCache::invalidate`], or only `then` if the volume is not mounted yet.
     pub(super) fn invalidate(&self, inodes: Vec<Gfid>, then: Invalidated) {
         match self.kernel.get() {
@@ -42,12 +48,17 @@ impl Leasing {
 
 impl BrickConnections {
     /// Makes future connections negotiate leases, with a total cache of `cache_bytes`.
-    pub fn enable_leases(&self, cache_bytes: usize) {
+    pub fn enable_leases(&self, cache_bytes: usize, reclaims: Vec<Gfid>) {
         let _ = self.leasing.set(Arc::new(Leasing {
             cache_bytes,
             kernel: OnceLock::new(),
             changed: Mutex::default(),
+            reclaims: reclaims.into(),
         }));
+    }
+
+    pub fn end_reclaim(&self) {
+        self.leasing.get().inspect(|leasing| locked(&leasing.reclaims).clear());
     }
 
     /// Sets the kernel cache that must be invalidated before a lease is returned.

@@ -15,6 +15,7 @@ use gluster_format::iatt::{Iatt, LACKS_STORED_TIMES};
 use gluster_format::rpc::{CallTime, Caller};
 
 use super::{Handler, Outcome, to_fuse_errno};
+use crate::kernel_cache::PendingReply;
 use crate::nodes::inode_number;
 
 fn attr(ino: u64, found: &Iatt) -> Attr {
@@ -93,6 +94,7 @@ impl Handler {
         volume: &FileSystem,
         inode: &Arc<Inode>,
         args: &SetattrIn,
+        pending: &PendingReply,
     ) -> Outcome {
         let is = |bit: u32| args.valid & bit != 0;
         let mut found = None;
@@ -119,6 +121,13 @@ impl Handler {
             atime: time(FATTR_ATIME, FATTR_ATIME_NOW, args.atime, args.atimensec),
             mtime: time(FATTR_MTIME, FATTR_MTIME_NOW, args.mtime, args.mtimensec),
         };
+        if found.is_none()
+            && changes != SetAttributes::default()
+            && let Some(expected) = volume.buffer_attributes(caller, inode, &changes)
+        {
+            pending.mark_as_estimate();
+            return Ok(self.attributes(&expected));
+        }
         let found = match found.transpose().map_err(to_fuse_errno)? {
             Some(found) if changes == SetAttributes::default() => found,
             _ => volume.set_attributes(caller, inode, &changes).await.map_err(to_fuse_errno)?,

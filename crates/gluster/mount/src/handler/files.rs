@@ -106,11 +106,14 @@ impl Handler {
             }
             Operation::Write(write, bytes) => {
                 let file = self.file(write.fh).await?;
-                let found = file
-                    .volume
-                    .write(caller, &file.handle, write.offset, bytes)
-                    .await
-                    .map_err(to_fuse_errno)?;
+                // The request has the flags that fcntl(2) and pwritev2(2) have added.
+                let written: Result<Iatt, gluster_client::Errno> =
+                    if write.flags & (libc::O_DIRECT | libc::O_DSYNC) as u32 == 0 {
+                        file.volume.write_buffered(caller, &file.handle, write.offset, bytes).await
+                    } else {
+                        file.volume.write(caller, &file.handle, write.offset, bytes).await
+                    };
+                let found: Iatt = written.map_err(to_fuse_errno)?;
                 if write.write_flags & WRITE_KILL_SUIDGID != 0 {
                     let mode = found.mode;
                     if self.drop_privileges(&file.volume, &file.handle.inode, found).await?.mode != mode {

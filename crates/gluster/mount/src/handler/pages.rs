@@ -71,6 +71,11 @@ impl Handler {
             (Ok(Answer::Created(CreateOut { entry, open })), Operation::Create(args, _)) => {
                 open.open_flags |= self.cache_mode(pending, entry.nodeid, args.flags as i32);
             }
+            // The kernel's pages may hold buffered data that has been lost.
+            (Err(_), Operation::Write(..) | Operation::Flush(_) | Operation::Fsync(_)) => {
+                locked(&self.unleased_pages).insert(request.node, None);
+                self.kernel.invalidate_attributes(request.node);
+            }
             // read(2) sends GETATTR with a file handle; stat(2) sends it without.
             (Ok(Answer::Attr(out)), Operation::Getattr(args)) if args.getattr_flags & GETATTR_FH != 0 => {
                 let (node, size) = (request.node, out.attr.size);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fuse::{Answer, Call, Errno};
-use gluster_client::Handle;
+use gluster_client::{Buffer, Handle, WriteFailure};
 
 use super::{Handler, Open, to_fuse_errno};
 use crate::sync::locked;
@@ -26,24 +26,38 @@ impl Handler {
     }
 
     async fn reclaim(&self, fh: u64) -> Result<Arc<Open<Arc<Handle>>>, Errno> {
-        let _one_at_a_time = self.reclaiming.lock().await;
+        let mut failures = self.reclaiming.lock().await;
         if let Some((node, flags)) = self.files.inherited(fh) {
             let volume = &*self.volume().await;
             let (inode, locks) = (self.inode(volume, node).await?, locked(&self.locks).of(node, fh));
             let handle = volume.reclaim(inode, flags, &locks).await.map_err(to_fuse_errno)?;
+            failures.iter().for_each(|failure| failure.report_to(&handle));
             self.files.replace(fh, Open { volume: Arc::clone(volume), handle });
+            self.release_inherited_failures(&mut failures);
         }
         self.files.get(fh)
     }
 
-    /// After a daemon restart, invalidates the kernel's caches and reopens the files that the previous
-    /// process had open. Runs before any request is served.
-    pub async fn take_over(&self) {
+    /// After a daemon restart, completes the buffered changes of the previous process, invalidates the kernel's caches
+    /// and reopens the files. Runs before any request is served.
+    pub async fn take_over(&self, inherited: Vec<Box<dyn Buffer>>) {
         self.kernel.invalidate_all_inodes();
+        let failures: Vec<Arc<WriteFailure>> = self.volume().await.replay(inherited).await;
+        *self.reclaiming.lock().await = failures;
+        self.connections.end_reclaim();
         for fh in self.files.handles() {
             if let Err(why) = self.file(fh).await {
                 tracing::warn!(%why, "cannot reopen a file of the previous daemon; its next use retries");
             }
+        }
+        self.release_inherited_failures(&mut *self.reclaiming.lock().await);
+    }
+
+    fn release_inherited_failures(&self, failures: &mut Vec<Arc<WriteFailure>>) {
+        if !failures.is_empty()
+            && self.files.handles().into_iter().all(|fh| self.files.inherited(fh).is_none())
+        {
+            failures.drain(..).for_each(WriteFailure::release);
         }
     }
 
@@ -77,6 +91,7 @@ impl Handler {
             supervisor::restart()
         });
         let _drained = self.serving.write().await;
+        self.volume().await.stop_buffering().await;
         for (_, file) in self.files.entries() {
             // A delayed post-op would leave the file marked for healing.
             file.volume.release_eager_lock(&file.handle).await;

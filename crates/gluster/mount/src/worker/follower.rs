@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use fuse::MountFlags;
 use futures_executor::block_on;
-use gluster_client::Spawner;
+use gluster_client::Resources;
 
 use crate::connections::BrickConnections;
 use crate::handler::Handler;
@@ -21,7 +21,7 @@ pub(super) struct VolfileFollower {
     handler: Arc<Handler>,
     connections: Arc<BrickConnections>,
     store: Arc<HandoverStore>,
-    spawner: Spawner,
+    resources: Resources,
 }
 
 impl VolfileFollower {
@@ -33,7 +33,7 @@ impl VolfileFollower {
         handler: &Arc<Handler>,
         connections: &Arc<BrickConnections>,
         store: &Arc<HandoverStore>,
-        spawner: Spawner,
+        resources: Resources,
     ) -> Self {
         Self {
             request: request.clone(),
@@ -41,7 +41,7 @@ impl VolfileFollower {
             handler: Arc::clone(handler),
             connections: Arc::clone(connections),
             store: Arc::clone(store),
-            spawner,
+            resources,
         }
     }
 
@@ -73,7 +73,7 @@ impl VolfileFollower {
             ));
         }
         let (volume, bricks) = volfile
-            .build_for_mount(&self.connections, &self.spawner)
+            .build_for_mount(&self.connections, &self.resources)
             .map_err(|why| Findings::refusal("the volfile", why))?;
         if let Err(why) = self.store.save_volfile(text) {
             tracing::warn!(%why, "cannot store the new volfile with the supervisor; a restarted daemon would use the old one");

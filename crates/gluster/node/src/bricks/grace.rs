@@ -3,15 +3,16 @@
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use gluster_brick::{Brick, Client};
+use gluster_brick::{Brick, Client, PendingReply};
+use gluster_format::Gfid;
+use gluster_format::write_delegation::GRACE;
 
 use super::BrickService;
 
-/// How long a brick keeps a disconnected mount's locks and unlinked open files. It is long enough for a
-/// restarted mount daemon that first waits 10 s for a dead server.
-const GRACE: Duration = Duration::from_secs(15);
+/// How long a restarted mount waits for the brick to finish the calls of its dead predecessor.
+const PREDECESSOR_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The limit on disconnected clients whose locks and unlinked open files are kept at the same time for them
 /// to reclaim. Each needs a thread. Further clients get no such grace period.
@@ -19,6 +20,24 @@ const PERIODS_MAX: usize = 256;
 static PERIODS: AtomicUsize = AtomicUsize::new(0);
 
 impl BrickService {
+    /// Hands the `wanted` write delegations of a mount to its new connection, and returns those that still existed.
+    pub(super) fn reclaim_writes(
+        &self,
+        brick: &Brick,
+        client: &Client,
+        mount: u64,
+        wanted: &[Gfid],
+    ) -> Vec<Gfid> {
+        let begun: Instant = Instant::now();
+        while !wanted.is_empty() && brick.is_mount_writing(mount) && begun.elapsed() < PREDECESSOR_TIMEOUT {
+            std::thread::sleep(Duration::from_millis(2));
+        }
+        let (reclaimed, unblocked): (Vec<Gfid>, Vec<PendingReply>) =
+            brick.attach_mount(client, mount, wanted);
+        self.send_unblocked(unblocked);
+        reclaimed
+    }
+
     /// Keeps a disconnected client's locks and unlinked open files for a grace period, so that it can reclaim
     /// them after reconnecting. Call this before `Brick::release_client`.
     pub(super) fn begin_grace(&self, brick: &Arc<Brick>, client: &Client) {

@@ -3,10 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use gluster_format::Malformed;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::handshake::{MOUNT_ID_KEY, SetVolume, SetVolumeReply};
-use gluster_format::lease;
+use gluster_format::{Gfid, Malformed, lease, write_delegation};
 use rustix::io::Errno;
 use uuid::Uuid;
 
@@ -56,8 +55,12 @@ impl BrickService {
         let (result, errno, answer) = match self.admit(connection, &handshake) {
             Ok(binding) => {
                 let session = connection.session();
+                let mut reclaimed: Vec<Gfid> = Vec::new();
                 if let Some(mount) = handshake.number(MOUNT_ID_KEY) {
                     binding.brick.identify(&session.client, mount as u64);
+                    let wanted: Vec<Gfid> =
+                        if binding.has_leases { write_delegation::reclaims(&handshake) } else { Vec::new() };
+                    reclaimed = self.reclaim_writes(&binding.brick, &session.client, mount as u64, &wanted);
                 }
                 let id: Uuid = self.bricks[binding.number].export.volume_id;
                 let id = (!id.is_nil()).then(|| ("volume-id", Value::text(id.to_string())));
@@ -79,6 +82,7 @@ impl BrickService {
                         .into_iter()
                         .chain(id)
                         .chain(agreed)
+                        .chain(write_delegation::reclaim_pair(&reclaimed))
                         .map(|(key, value)| (key.as_bytes(), value))
                         .collect(),
                 )

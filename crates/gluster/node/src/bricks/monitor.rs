@@ -64,6 +64,7 @@ fn run_periodic_io(server: &Weak<Server<BrickService>>, number: usize) {
     loop {
         std::thread::sleep(gluster_brick::TICK);
         let (Some(brick), Some(server)) = (brick(server, number), server.upgrade()) else { return };
+        server.service.send_unblocked(brick.expire_write_delegations());
         server.service.send_unblocked(brick.retry_locked_io());
         statistics.update(&brick);
     }

@@ -1,0 +1,145 @@
+//! A session's write delegations. While a file has buffered changes, its delegation is *pinned*, and the return of
+//! its lease is postponed.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use gluster_format::dict::Value;
+use gluster_format::fop::{Lease, Reply, Request, Write};
+use gluster_format::iatt::Iatt;
+use gluster_format::lease::Deferred;
+use gluster_format::rpc::Caller;
+use gluster_format::{Gfid, write_delegation};
+
+use super::{LeaseCoverage, LogicalTime, Session};
+use crate::transport::RawReply;
+
+/// An unused write delegation is given up after this time, because other clients would wait for it if this one died.
+const IDLE_MAX: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Default)]
+struct Delegation {
+    /// The number of calls in flight that request the delegation.
+    requests: u32,
+    is_granted: bool,
+    is_pinned: bool,
+    is_reclaimed: bool,
+    is_return_due: bool,
+    used_at: Duration,
+}
+
+/// The write delegations that this client wants or has.
+#[derive(Debug, Default)]
+pub(super) struct WriteDelegations(BTreeMap<Gfid, Delegation>);
+
+impl WriteDelegations {
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Adds the request for a wanted delegation to a WRITE.
+    pub fn add_request<'a>(&mut self, request: &Request<'a>) -> Option<(Gfid, Request<'a>)> {
+        let Request::Write(write) = request else { return None };
+        self.0.get_mut(&write.gfid).filter(|it| !it.is_granted && !it.is_pinned)?.requests += 1;
+        let mut write: Write<'a> = write.clone();
+        write.xdata.push(write_delegation::KEY.as_bytes(), Value::Int(1));
+        Some((write.gfid, Request::Write(write)))
+    }
+
+    /// Ends the use of a delegation whose lease is to be returned. Returns whether that must wait.
+    pub fn postpones_return(&mut self, gfid: &Gfid) -> bool {
+        let Some(delegation) = self.0.get_mut(gfid) else { return false };
+        (delegation.is_granted, delegation.is_return_due) = (false, delegation.is_pinned);
+        delegation.is_pinned
+    }
+}
+
+impl Session {
+    /// Pins the delegations that the brick has handed over in SETVOLUME. They count as recalled.
+    #[must_use]
+    pub fn with_reclaimed(mut self, files: &[Gfid]) -> Self {
+        for gfid in files {
+            self.writes
+                .0
+                .insert(*gfid, Delegation { is_pinned: true, is_reclaimed: true, ..Delegation::default() });
+            self.return_lease(*gfid);
+        }
+        self
+    }
+
+    /// Returns the reclaimed delegations that are left after the replay of their changes.
+    pub fn end_reclaim(&mut self) {
+        let left: Vec<Gfid> =
+            self.writes.0.iter().filter(|(_, it)| it.is_reclaimed).map(|(gfid, _)| *gfid).collect();
+        left.iter().for_each(|gfid| _ = self.unpin(gfid));
+    }
+
+    /// Makes the next WRITE to the file request a write delegation.
+    pub(crate) fn want_write_delegation(&mut self, now: Duration, gfid: Gfid) {
+        if self.revision >= 2 && self.cache.is_delegated(&gfid) {
+            self.writes.0.entry(gfid).or_default().used_at = now;
+        }
+    }
+
+    /// Handles the reply to a WRITE that has requested a delegation. A recall may have overtaken it.
+    pub(super) fn receive_write_delegation(&mut self, gfid: &Gfid, sent: LogicalTime, reply: &RawReply) {
+        let is_granted: bool = matches!(self.coverage(gfid, sent), LeaseCoverage::Until(_))
+            && reply.decode::<Reply<'_, ()>>().is_ok_and(|(it, _)| it.xdata.contains(write_delegation::KEY));
+        if let Some(delegation) = self.writes.0.get_mut(gfid) {
+            delegation.requests -= 1;
+            delegation.is_granted |= is_granted;
+        }
+    }
+
+    /// Whether a change of the file may be buffered now.
+    pub(crate) fn may_buffer(&self, now: Duration, gfid: &Gfid) -> bool {
+        now < self.valid_until
+            && self.writes.0.get(gfid).is_some_and(|it| it.is_granted)
+            && self.cache.is_delegated(gfid)
+    }
+
+    /// Pins the delegation of a file that needs no healing, and returns its attributes.
+    pub(crate) fn pin(&mut self, now: Duration, gfid: &Gfid) -> Option<Iatt> {
+        self.may_buffer(now, gfid).then_some(())?;
+        let attributes: Iatt = self.cache.facts(gfid)?.attributes;
+        let delegation: &mut Delegation = self.writes.0.get_mut(gfid)?;
+        (delegation.is_pinned, delegation.used_at) = (true, now);
+        Some(attributes)
+    }
+
+    /// Whether the file has buffered changes that this brick's delegation protects.
+    pub fn is_pinned(&self, gfid: &Gfid) -> bool {
+        self.writes.0.get(gfid).is_some_and(|delegation| delegation.is_pinned)
+    }
+
+    /// Returns whether this has returned a lease for which the brick is waiting.
+    pub(crate) fn unpin(&mut self, gfid: &Gfid) -> bool {
+        let Some(delegation) = self.writes.0.get_mut(gfid) else { return false };
+        (delegation.is_pinned, delegation.is_reclaimed) = (false, false);
+        let is_due: bool = delegation.is_return_due;
+        if is_due {
+            self.return_lease(*gfid);
+        }
+        is_due
+    }
+
+    /// Gives a write delegation up with the next call, unless it is in use. The lease stays.
+    pub(crate) fn end_write_delegation(&mut self, gfid: Gfid) {
+        if self.writes.0.get(&gfid).is_some_and(|it| !it.is_pinned && it.requests == 0) {
+            self.writes.0.remove(&gfid);
+            let request: Request<'_> = Request::Lease(Lease { gfid, ..Lease::default() });
+            self.deferred.push(Deferred::new(&Caller::default(), &request, &[]));
+        }
+    }
+
+    pub(super) fn end_idle_write_delegations(&mut self, now: Duration) {
+        let idle: Vec<Gfid> = self
+            .writes
+            .0
+            .iter()
+            .filter(|(_, it)| now > it.used_at + IDLE_MAX)
+            .map(|(gfid, _)| *gfid)
+            .collect();
+        idle.into_iter().for_each(|gfid| self.end_write_delegation(gfid));
+    }
+}

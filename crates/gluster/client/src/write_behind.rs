@@ -1,0 +1,244 @@
+//! Write-behind: acknowledges writes and changes of attributes from memory, while all bricks of the file have granted
+//! a write delegation (docs/gluster-write-behind.md).
+//!
+//! Invariants:
+//! - A file has a [`Queue`] exactly while its delegations are pinned and one task flushes it.
+//! - Any other operation on the file waits for the queue, and no change is buffered while another modifies the file.
+//! - A buffered change reaches the bricks, or its loss is reported through the file's descriptors.
+
+mod change;
+mod failure;
+mod queue;
+mod replay;
+mod store;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures_channel::oneshot;
+use futures_util::future::{join_all, select};
+use gluster_format::Gfid;
+use gluster_format::iatt::Iatt;
+use gluster_format::rpc::{CallTime, Caller};
+
+use crate::handle::{O_APPEND, O_DSYNC};
+use crate::replicate::Replicate;
+use crate::{Errno, Handle, Inode, SetAttributes, Spawner, Volume};
+use change::{Change, Operation, Origin};
+pub use failure::WriteFailure;
+pub(crate) use failure::WriterState;
+use queue::Queue;
+pub(crate) use replay::replay;
+pub use store::{Buffer, BufferStore, files_to_reclaim};
+
+/// How long a change waits for others to be merged with. A recall waits about twice as long for the kernel anyway.
+const DELAY: Duration = Duration::from_millis(10);
+
+/// The set-ID bits, which a brick may clear, and the sticky bit, which marks a migration.
+const SPECIAL_MODE_BITS: u32 = 0o7000;
+
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+pub(crate) struct WriteBehind {
+    volume: Arc<Volume>,
+    store: Arc<dyn BufferStore>,
+    spawner: Spawner,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    is_enabled: bool,
+    queues: BTreeMap<Gfid, Queue>,
+    /// The file of each [`Exclusion`].
+    excluded: Vec<Gfid>,
+}
+
+/// Keeps a file's changes from being buffered until it is dropped.
+pub(crate) struct Exclusion<'a>(&'a WriteBehind, Gfid);
+
+impl Drop for Exclusion<'_> {
+    fn drop(&mut self) {
+        let excluded: &mut Vec<Gfid> = &mut locked(&self.0.state).excluded;
+        if let Some(at) = excluded.iter().position(|gfid| *gfid == self.1) {
+            excluded.swap_remove(at);
+        }
+    }
+}
+
+impl WriteBehind {
+    pub fn new(
+        volume: Arc<Volume>,
+        is_enabled: bool,
+        store: Arc<dyn BufferStore>,
+        spawner: Spawner,
+    ) -> Arc<Self> {
+        Arc::new(Self { volume, store, spawner, state: State { is_enabled, ..State::default() }.into() })
+    }
+
+    fn replicas(&self, inode: &Inode) -> &Arc<Replicate> {
+        &self.volume.subvolumes()[inode.subvolume()]
+    }
+
+    fn with_queue<T>(&self, gfid: &Gfid, act: impl FnOnce(&mut Queue) -> T) -> Option<T> {
+        locked(&self.state).queues.get_mut(gfid).map(act)
+    }
+
+    pub fn buffered_files(&self) -> Vec<Gfid> {
+        locked(&self.state).queues.keys().copied().collect()
+    }
+
+    /// Waits until the file's buffered changes have reached the bricks or have failed.
+    pub async fn exclude(&self, gfid: Gfid) -> Exclusion<'_> {
+        locked(&self.state).excluded.push(gfid);
+        let exclusion: Exclusion<'_> = Exclusion(self, gfid);
+        while let Some(progress) = self.with_queue(&gfid, Queue::close) {
+            let _ = progress.await;
+        }
+        exclusion
+    }
+
+    /// Like [`Self::exclude`], for an operation that only reads.
+    pub async fn drain(&self, gfid: Gfid) {
+        drop(self.exclude(gfid).await);
+    }
+
+    /// Flushes all files, and buffers nothing from then on.
+    pub async fn stop(&self) {
+        locked(&self.state).is_enabled = false;
+        join_all(self.buffered_files().into_iter().map(|gfid| self.drain(gfid))).await;
+    }
+
+    /// Flushes a file that is being closed, and gives its delegation up.
+    pub async fn close(&self, handle: &Handle) {
+        if handle.is_writable() {
+            self.drain(handle.inode.gfid).await;
+        }
+        if handle.writer.replace_pid(None).is_some() {
+            self.replicas(&handle.inode).end_write_delegation(handle.inode.gfid);
+        }
+    }
+
+    /// Buffers a write if possible, and returns the file's expected attributes. Otherwise the caller's own write
+    /// requests the delegation.
+    pub async fn write(
+        self: &Arc<Self>,
+        caller: &Caller<'_>,
+        handle: &Arc<Handle>,
+        offset: u64,
+        bytes: &[u8],
+    ) -> Result<Option<Iatt>, Errno> {
+        let inode: &Arc<Inode> = &handle.inode;
+        while let Some(Some(room)) = self.with_queue(&inode.gfid, |it| it.is_full().then(|| it.progress())) {
+            let _ = room.await;
+        }
+        handle.writer.check_write()?;
+        if !locked(&self.state).is_enabled || handle.flags & O_DSYNC != 0 || handle.has_lost_locks() {
+            return Ok(None);
+        }
+        handle.writer.replace_pid(Some(caller.pid));
+        // A brick ignores the offset on a descriptor with `O_APPEND`, and the write could not be repeated.
+        let appends: bool = handle.flags & O_APPEND != 0;
+        let origin: Origin = Origin { handle: (!appends).then(|| Arc::clone(handle)), ..self.origin(caller) };
+        let write =
+            |file: &Iatt| Some(Operation::Write { offset: if appends { file.size } else { offset }, bytes });
+        let expected: Option<Iatt> = self.push(inode, origin, write);
+        if expected.is_none() {
+            self.replicas(inode).want_write_delegation(inode.gfid);
+        }
+        Ok(expected)
+    }
+
+    /// Buffers a change of attributes by the process that is writing the file, which close(2) can tell of a failure.
+    pub fn set_attributes(
+        self: &Arc<Self>,
+        caller: &Caller<'_>,
+        inode: &Arc<Inode>,
+        changes: &SetAttributes,
+    ) -> Option<Iatt> {
+        if changes.mode.is_some_and(|mode| mode & SPECIAL_MODE_BITS != 0)
+            || !inode.handles().iter().any(|handle| handle.writer.pid() == Some(caller.pid))
+            || self.with_queue(&inode.gfid, |queue| queue.is_full()) == Some(true)
+        {
+            return None;
+        }
+        // The bricks judge all other cases, because they do not know the capabilities that the kernel has accepted.
+        let is_permitted = |file: &Iatt| {
+            caller.uid == 0
+                || caller.uid == file.uid
+                    && changes.uid.is_none_or(|uid| uid == file.uid)
+                    && changes.gid.is_none_or(|gid| gid == file.gid)
+        };
+        self.push(inode, self.origin(caller), |file| {
+            is_permitted(file).then_some(Operation::SetAttributes(changes))
+        })
+    }
+
+    fn origin(&self, caller: &Caller<'_>) -> Origin {
+        let (s, nsec): (u64, u32) = self.volume.transport().now();
+        Origin { time: caller.time.or(Some(CallTime { s, nsec, changes: 0 })), ..Origin::default() }
+    }
+
+    /// Buffers the operation that `decide` derives from the file's attributes.
+    fn push<'a>(
+        self: &Arc<Self>,
+        inode: &Arc<Inode>,
+        origin: Origin,
+        decide: impl FnOnce(&Iatt) -> Option<Operation<'a>>,
+    ) -> Option<Iatt> {
+        let (gfid, replicas): (Gfid, &Arc<Replicate>) = (inode.gfid, self.replicas(inode));
+        let state: &mut State = &mut locked(&self.state);
+        if !state.is_enabled || state.excluded.contains(&gfid) {
+            return None;
+        }
+        let push = |queue: &mut Queue| {
+            let file: &Iatt = Some(queue.attributes()).filter(|file| file.mode & SPECIAL_MODE_BITS == 0)?;
+            queue.push(&*self.store, decide(file)?, origin).then(|| queue.attributes().clone())
+        };
+        if let Some(queue) = state.queues.get_mut(&gfid) {
+            return replicas.may_buffer_more(&gfid).then(|| push(queue))?;
+        }
+        let mut queue: Queue = Queue::new(replicas.pin(gfid)?);
+        let Some(expected) = push(&mut queue) else {
+            replicas.unpin(&gfid);
+            return None;
+        };
+        state.queues.insert(gfid, queue);
+        let (this, inode, replicas) = (Arc::clone(self), Arc::clone(inode), Arc::clone(replicas));
+        self.spawner.spawn(async move || this.flush(&inode, &replicas).await);
+        Some(expected)
+    }
+
+    /// Sends a file's changes until none is left, and then removes its queue.
+    async fn flush(&self, inode: &Arc<Inode>, replicas: &Replicate) {
+        let gfid: &Gfid = &inode.gfid;
+        let mut is_late: bool = false;
+        loop {
+            let due: Option<oneshot::Receiver<()>> = self.with_queue(gfid, Queue::until_due).flatten();
+            if let Some(due) = due.filter(|_| !is_late) {
+                is_late = select(due, self.volume.transport().sleep(DELAY)).await.factor_first().0.is_ok();
+            }
+            let mut batch: Vec<Change> = self.with_queue(gfid, Queue::take_batch).unwrap_or_default();
+            let outcome: Result<(), Errno> = change::apply(&self.volume, inode, &batch).await;
+            let state: &mut State = &mut locked(&self.state);
+            let queue: &mut Queue = state.queues.get_mut(gfid).expect("only this task removes the queue");
+            match outcome {
+                Ok(()) => queue.finish_batch(batch),
+                Err(errno) => {
+                    batch.extend(queue.take_all());
+                    if let Some(failure) = WriteFailure::new(errno, batch) {
+                        inode.handles().iter().for_each(|handle| failure.report_to(handle));
+                        failure.release();
+                    }
+                }
+            }
+            if queue.is_empty() {
+                state.queues.remove(gfid);
+                return replicas.unpin(gfid);
+            }
+        }
+    }
+}

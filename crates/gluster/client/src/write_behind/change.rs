@@ -1,0 +1,151 @@
+//! One buffered write or change of attributes.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+use gluster_format::Gfid;
+use gluster_format::rpc::{CallTime, Caller};
+use gluster_format::write_delegation::{BufferHeader, Timestamp};
+use gluster_format::xdr::Xdr;
+
+use super::store::{self, Buffer};
+use crate::volume::DataChange;
+use crate::{Errno, Handle, Inode, SetAttributes, Volume};
+
+/// What an application has asked for.
+#[derive(Clone, Copy)]
+pub(super) enum Operation<'a> {
+    Write { offset: u64, bytes: &'a [u8] },
+    SetAttributes(&'a SetAttributes),
+}
+
+impl<'a> Operation<'a> {
+    pub const fn data(self) -> &'a [u8] {
+        if let Self::Write { bytes, .. } = self { bytes } else { &[] }
+    }
+}
+
+/// When and how a change was made. A replay after a restart does without it.
+#[derive(Clone, Default)]
+pub(super) struct Origin {
+    pub time: Option<CallTime>,
+    /// The open file to write through. Without one, anonymous descriptors are used.
+    pub handle: Option<Arc<Handle>>,
+    /// The write lies within the file.
+    pub is_overwrite: bool,
+}
+
+pub(super) struct Change {
+    header: BufferHeader,
+    header_bytes: usize,
+    buffer: Box<dyn Buffer>,
+    origin: Origin,
+}
+
+impl Change {
+    /// Records an operation in an empty buffer that is large enough.
+    pub fn new(
+        mut buffer: Box<dyn Buffer>,
+        (gfid, sequence): (Gfid, u64),
+        operation: Operation<'_>,
+        origin: Origin,
+    ) -> Self {
+        let (offset, SetAttributes { mode, uid, gid, atime, mtime }) = match operation {
+            Operation::Write { offset, .. } => (Some(offset), SetAttributes::default()),
+            Operation::SetAttributes(changes) => (None, *changes),
+        };
+        let [atime, mtime] = [atime, mtime].map(|time| time.map(|(s, nsec)| Timestamp { s, nsec }));
+        let header: BufferHeader = BufferHeader { gfid, sequence, offset, mode, uid, gid, atime, mtime };
+        let mut encoded: Vec<u8> = Vec::with_capacity(96);
+        header.write(&mut encoded);
+        assert!(buffer.append([&encoded, operation.data()]), "the buffer was allocated for this data");
+        Self { header, header_bytes: encoded.len(), buffer, origin }
+    }
+
+    pub fn inherit(buffer: Box<dyn Buffer>) -> Option<Self> {
+        let (header, header_bytes): (BufferHeader, usize) = store::header(&*buffer)?;
+        Some(Self { header, header_bytes, buffer, origin: Origin::default() })
+    }
+
+    /// The file, and the position among its changes.
+    pub const fn position(&self) -> (Gfid, u64) {
+        (self.header.gfid, self.header.sequence)
+    }
+
+    pub fn data(&self) -> &[u8] {
+        &self.buffer.bytes()[self.header_bytes..]
+    }
+
+    fn range(&self) -> Option<Range<u64>> {
+        self.header.offset.map(|offset| offset..offset.saturating_add(self.data().len() as u64))
+    }
+
+    pub fn failure(&self) -> Option<Errno> {
+        self.buffer.failure()
+    }
+
+    pub fn into_buffer(self) -> Box<dyn Buffer> {
+        self.buffer
+    }
+
+    /// Merges a write that continues this one, if it fits.
+    pub fn extend(&mut self, operation: Operation<'_>, origin: &Origin) -> bool {
+        let Operation::Write { offset, bytes } = operation else { return false };
+        let is_merged: bool =
+            self.range().is_some_and(|it| it.end == offset) && self.buffer.append([bytes, &[]]);
+        if is_merged {
+            self.origin.time = origin.time;
+            self.origin.is_overwrite &= origin.is_overwrite;
+        }
+        is_merged
+    }
+
+    /// Whether the two changes can be in one batch. Writes that extend the file go one at a time, so that an
+    /// interruption leaves no hole.
+    pub fn can_accompany(&self, other: &Self) -> bool {
+        match (self.range(), other.range()) {
+            (None, None) => true,
+            (Some(own), Some(theirs)) => {
+                self.origin.is_overwrite
+                    && other.origin.is_overwrite
+                    && (own.end <= theirs.start || theirs.end <= own.start)
+            }
+            _ => false,
+        }
+    }
+
+    /// The kernel has checked the permissions, so the change is made as root.
+    fn caller(&self) -> Caller<'static> {
+        Caller { time: self.origin.time, ..Caller::default() }
+    }
+
+    fn attributes_after(&self, earlier: SetAttributes) -> SetAttributes {
+        let BufferHeader { mode, uid, gid, atime, mtime, .. } = &self.header;
+        let [atime, mtime] = [atime, mtime].map(|time| time.as_ref().map(|time| (time.s, time.nsec)));
+        SetAttributes {
+            mode: mode.or(earlier.mode),
+            uid: uid.or(earlier.uid),
+            gid: gid.or(earlier.gid),
+            atime: atime.or(earlier.atime),
+            mtime: mtime.or(earlier.mtime),
+        }
+    }
+}
+
+/// Sends a batch to the bricks: its writes in parallel, or its attributes in one call.
+pub(super) async fn apply(volume: &Volume, inode: &Arc<Inode>, batch: &[Change]) -> Result<(), Errno> {
+    if let Some(last) = batch.last().filter(|last| last.range().is_none()) {
+        let merged: SetAttributes =
+            batch.iter().fold(SetAttributes::default(), |all, it| it.attributes_after(all));
+        return Box::pin(volume.set_attributes(&last.caller(), inode, &merged)).await.map(drop);
+    }
+    let write = async |(change, offset): (&Change, u64)| {
+        let data: DataChange<'_> = DataChange::Write { offset, bytes: change.data() };
+        volume
+            .change_data(&change.caller(), (inode, change.origin.handle.as_deref()), data, false)
+            .await
+            .map(drop)
+    };
+    join_all(batch.iter().filter_map(|it| Some(write((it, it.header.offset?))))).await.into_iter().collect()
+}

@@ -1,0 +1,110 @@
+//! Reports the loss of buffered changes through every descriptor that had the file open for writing.
+
+use std::fmt;
+use std::sync::{Arc, Mutex};
+
+use gluster_format::Gfid;
+use uuid::Uuid;
+
+use super::change::Change;
+use super::locked;
+use super::store::Buffer;
+use crate::{Errno, Handle};
+
+/// A failure to flush a file. It keeps one buffer, from which a restarted process learns of the failure.
+pub struct WriteFailure {
+    gfid: Gfid,
+    errno: Errno,
+    record: Box<dyn Buffer>,
+}
+
+impl fmt::Debug for WriteFailure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.errno.fmt(f)
+    }
+}
+
+impl WriteFailure {
+    /// Gives up `changes`, which belong to one file. Returns `None` if there are none.
+    pub(super) fn new(errno: Errno, changes: Vec<Change>) -> Option<Arc<Self>> {
+        let (gfid, _): (Gfid, u64) = changes.first()?.position();
+        let bytes: usize = changes.iter().map(|change| change.data().len()).sum();
+        tracing::error!(gfid = %Uuid::from_bytes(gfid), bytes, "cannot write the buffered changes of a file: {errno:?}");
+        let mut buffers: Vec<Box<dyn Buffer>> = changes.into_iter().map(Change::into_buffer).collect();
+        // The newest comes first, so that a replay never skips a change.
+        buffers.iter_mut().rev().for_each(|buffer| buffer.set_failure(errno));
+        let record: Box<dyn Buffer> = buffers.pop()?;
+        buffers.into_iter().for_each(Buffer::discard);
+        Some(Arc::new(Self { gfid, errno, record }))
+    }
+
+    /// Attaches the failure to an open file, if that could have written the changes.
+    pub fn report_to(self: &Arc<Self>, handle: &Handle) {
+        if handle.inode.gfid == self.gfid && handle.is_writable() {
+            let state: &mut State = &mut locked(&handle.writer.0);
+            if !state.is_released {
+                state.failure.get_or_insert_with(|| Arc::clone(self));
+                state.fails_next_write = true;
+            }
+        }
+    }
+
+    /// Drops a reference. The last one frees the buffer.
+    pub fn release(self: Arc<Self>) {
+        if let Some(last) = Arc::into_inner(self) {
+            last.record.discard();
+        }
+    }
+}
+
+/// The write-behind state of an open file.
+#[derive(Debug, Default)]
+pub(crate) struct WriterState(Mutex<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    /// The process that has written since the last close(2).
+    pid: Option<i32>,
+    failure: Option<Arc<WriteFailure>>,
+    fails_next_write: bool,
+    is_released: bool,
+}
+
+impl WriterState {
+    pub(super) fn pid(&self) -> Option<i32> {
+        locked(&self.0).pid
+    }
+
+    pub(super) fn replace_pid(&self, pid: Option<i32>) -> Option<i32> {
+        std::mem::replace(&mut locked(&self.0).pid, pid)
+    }
+
+    /// Fails once after each failure, so that a writer can go on when a full disk has been cleared.
+    pub fn check_write(&self) -> Result<(), Errno> {
+        let fails: bool = std::mem::take(&mut locked(&self.0).fails_next_write);
+        if fails { self.check_close() } else { Ok(()) }
+    }
+
+    /// Keeps the failure, because a child process may close its copy of the descriptor first.
+    pub fn check_close(&self) -> Result<(), Errno> {
+        locked(&self.0).failure.as_ref().map_or(Ok(()), |failure| Err(failure.errno))
+    }
+
+    pub fn take_failure(&self) -> Result<(), Errno> {
+        let Some(failure) = locked(&self.0).failure.take() else { return Ok(()) };
+        let errno: Errno = failure.errno;
+        failure.release();
+        Err(errno)
+    }
+
+    pub fn release(&self) {
+        locked(&self.0).is_released = true;
+        // close(2) has reported it.
+        let _ = self.take_failure();
+    }
+
+    /// Takes the state over from the same open file in the previous graph.
+    pub fn adopt(&self, old: &Self) {
+        *locked(&self.0) = std::mem::take(&mut locked(&old.0));
+    }
+}

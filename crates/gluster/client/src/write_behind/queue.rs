@@ -1,0 +1,144 @@
+//! The buffered changes of one file.
+
+use std::collections::VecDeque;
+
+use futures_channel::oneshot;
+use gluster_format::iatt::Iatt;
+
+use super::change::{Change, Operation, Origin};
+use super::store::{Buffer, BufferStore};
+
+/// A file is flushed without delay once it has this much data, or this many changes.
+const AGGREGATE_BYTES: usize = 128 << 10;
+const AGGREGATE_CHANGES: usize = 8;
+
+/// A writer waits while its file has this much data, or this many changes that are not being sent yet.
+const WINDOW_BYTES: usize = 2 << 20;
+const WINDOW_CHANGES: usize = 16;
+
+/// The size to which writes are merged while the bricks are behind.
+const MERGED_BYTES_MAX: usize = 1 << 20;
+
+pub(super) struct Queue {
+    /// The file's attributes as the changes will leave them, except for the block count and implicit times.
+    attributes: Iatt,
+    changes: VecDeque<Change>,
+    /// The data of `changes` and of the batch in flight.
+    bytes: usize,
+    sequence: u64,
+    /// An operation waits for the queue to become empty, so nothing may be added.
+    is_closed: bool,
+    /// Dropped to end the delay before a flush.
+    flusher: Option<oneshot::Sender<()>>,
+    /// Dropped when a batch has been flushed.
+    waiters: Vec<oneshot::Sender<()>>,
+}
+
+impl Queue {
+    pub const fn new(attributes: Iatt) -> Self {
+        Self {
+            attributes,
+            changes: VecDeque::new(),
+            bytes: 0,
+            sequence: 0,
+            is_closed: false,
+            flusher: None,
+            waiters: Vec::new(),
+        }
+    }
+
+    pub const fn attributes(&self) -> &Iatt {
+        &self.attributes
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.changes.is_empty()
+    }
+
+    pub fn is_full(&self) -> bool {
+        self.bytes >= WINDOW_BYTES || self.changes.len() >= WINDOW_CHANGES
+    }
+
+    fn is_due(&self) -> bool {
+        self.is_closed || self.bytes >= AGGREGATE_BYTES || self.changes.len() >= AGGREGATE_CHANGES
+    }
+
+    /// Buffers an operation. Returns false if the queue is closed or the store is exhausted.
+    pub fn push(&mut self, store: &dyn BufferStore, operation: Operation<'_>, mut origin: Origin) -> bool {
+        if self.is_closed {
+            return false;
+        }
+        let (after, length): (Iatt, usize) = (self.attributes_after(operation), operation.data().len());
+        origin.is_overwrite = after.size == self.attributes.size;
+        if !self.changes.back_mut().is_some_and(|last| last.extend(operation, &origin)) {
+            let is_streaming: bool = self.bytes >= AGGREGATE_BYTES && !origin.is_overwrite;
+            let large: Option<Box<dyn Buffer>> =
+                is_streaming.then(|| store.allocate(length.max(MERGED_BYTES_MAX))).flatten();
+            let Some(buffer) = large.or_else(|| store.allocate(length)) else { return false };
+            self.sequence += 1;
+            self.changes.push_back(Change::new(buffer, (after.gfid, self.sequence), operation, origin));
+        }
+        (self.attributes, self.bytes) = (after, self.bytes + length);
+        if self.is_due() {
+            self.flusher = None;
+        }
+        true
+    }
+
+    fn attributes_after(&self, operation: Operation<'_>) -> Iatt {
+        let mut it: Iatt = self.attributes.clone();
+        match operation {
+            Operation::Write { offset, bytes } => {
+                it.size = it.size.max(offset.saturating_add(bytes.len() as u64))
+            }
+            Operation::SetAttributes(changes) => {
+                it.mode = changes.mode.map_or(it.mode, |mode| crate::inode::kind(it.mode) | mode);
+                (it.uid, it.gid) = (changes.uid.unwrap_or(it.uid), changes.gid.unwrap_or(it.gid));
+                (it.atime, it.atime_nsec) = changes.atime.unwrap_or((it.atime, it.atime_nsec));
+                (it.mtime, it.mtime_nsec) = changes.mtime.unwrap_or((it.mtime, it.mtime_nsec));
+            }
+        }
+        it
+    }
+
+    /// Has everything flushed now. The receiver completes when the next batch has been.
+    pub fn close(&mut self) -> oneshot::Receiver<()> {
+        (self.is_closed, self.flusher) = (true, None);
+        self.progress()
+    }
+
+    pub fn progress(&mut self) -> oneshot::Receiver<()> {
+        let (sender, receiver) = oneshot::channel::<()>();
+        self.waiters.push(sender);
+        receiver
+    }
+
+    /// Returns a receiver that completes when a flush is due, or `None` if one is due now.
+    pub fn until_due(&mut self) -> Option<oneshot::Receiver<()>> {
+        let receiver: Option<oneshot::Receiver<()>>;
+        (self.flusher, receiver) = (!self.is_due()).then(oneshot::channel).unzip();
+        receiver
+    }
+
+    /// Takes the oldest changes that can be sent together.
+    pub fn take_batch(&mut self) -> Vec<Change> {
+        let mut batch: Vec<Change> = Vec::new();
+        while let Some(next) = self.changes.pop_front_if(|next| batch.iter().all(|it| it.can_accompany(next)))
+        {
+            batch.push(next);
+        }
+        batch
+    }
+
+    pub fn finish_batch(&mut self, batch: Vec<Change>) {
+        for change in batch {
+            self.bytes -= change.data().len();
+            change.into_buffer().discard();
+        }
+        self.waiters.clear();
+    }
+
+    pub fn take_all(&mut self) -> VecDeque<Change> {
+        std::mem::take(&mut self.changes)
+    }
+}

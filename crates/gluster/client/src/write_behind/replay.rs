@@ -1,0 +1,49 @@
+//! Completes the changes that a dead process had buffered.
+//!
+//! Some may have reached the bricks already. Repeating them is harmless, because each has a fixed offset or value, and
+//! the reclaimed delegation has kept other clients away.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+use gluster_format::Gfid;
+
+use super::change::{self, Change};
+use super::failure::WriteFailure;
+use super::store::Buffer;
+use crate::{Errno, Inode, Volume};
+
+/// Returns the failures that applications have yet to learn of, including those of the dead process.
+pub(crate) async fn replay(volume: &Volume, inherited: Vec<Box<dyn Buffer>>) -> Vec<Arc<WriteFailure>> {
+    let mut changes: Vec<Change> = inherited.into_iter().filter_map(Change::inherit).collect();
+    changes.sort_by_key(Change::position);
+    let mut failures: Vec<Arc<WriteFailure>> = Vec::new();
+    let mut files: BTreeMap<Gfid, VecDeque<Change>> = BTreeMap::new();
+    for change in changes {
+        match change.failure() {
+            Some(errno) => failures.extend(WriteFailure::new(errno, vec![change])),
+            None => files.entry(change.position().0).or_default().push_back(change),
+        }
+    }
+    let replay_file = async |(gfid, mut changes): (Gfid, VecDeque<Change>)| {
+        volume.subvolumes().iter().for_each(|set| set.confine(gfid));
+        let outcome: Result<(), Errno> = apply_all(volume, gfid, &mut changes).await;
+        let failure: Option<Arc<WriteFailure>> =
+            outcome.err().and_then(|errno| WriteFailure::new(errno, changes.into()));
+        volume.subvolumes().iter().for_each(|set| set.unpin(&gfid));
+        failure
+    };
+    failures.extend(join_all(files.into_iter().map(&replay_file)).await.into_iter().flatten());
+    failures
+}
+
+async fn apply_all(volume: &Volume, gfid: Gfid, changes: &mut VecDeque<Change>) -> Result<(), Errno> {
+    let inode: Arc<Inode> = volume.resolve(gfid).await?;
+    while let Some(oldest) = changes.front() {
+        change::apply(volume, &inode, std::slice::from_ref(oldest)).await?;
+        changes.drain(..1).for_each(|done| done.into_buffer().discard());
+    }
+    volume.release_eager_lock_of(&inode).await;
+    Ok(())
+}
