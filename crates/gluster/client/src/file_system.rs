@@ -12,6 +12,7 @@ use gluster_format::iatt::Iatt;
 use gluster_format::lease::SHARD_XATTR_PREFIX;
 use gluster_format::rpc::Caller;
 
+use crate::quick_read::QuickRead;
 use crate::shard::{SHARD_DIRECTORY, ShardedFile, Sharding};
 use crate::volume::DataTarget;
 use crate::write_behind::{BufferStore, Exclusion, WriteBehind};
@@ -25,12 +26,15 @@ const REMOVE_TREE: &[u8] = b"glusterfs.dht.nuke";
 
 /// A volume as applications see it, whether or not it is sharded.
 ///
-/// It has a method for each operation that sharding or write-behind changes. All others are the [`Volume`]'s, to which it
-/// dereferences. Self-heal and rebalance use the `Volume` alone, where shards are ordinary files.
+/// It has a method for each operation that sharding, write-behind or prefetching changes. All others are the
+/// [`Volume`]'s, to which it dereferences.
+///
+/// Self-heal and rebalance use the `Volume` alone, where shards are ordinary files.
 pub struct FileSystem {
     volume: Arc<Volume>,
     sharding: Option<Arc<Sharding>>,
     write_behind: Arc<WriteBehind>,
+    quick_read: Option<QuickRead>,
 }
 
 /// What the successive graphs of one mount share.
@@ -61,7 +65,9 @@ impl FileSystem {
         let writes_behind: bool = graph.writes_behind && !graph.is_sharded() && !graph.is_dispersed();
         let write_behind: Arc<WriteBehind> =
             WriteBehind::new(Arc::clone(&volume), writes_behind, Arc::clone(buffers), spawner.clone());
-        Self { volume, sharding, write_behind }
+        let quick_read: Option<QuickRead> = (graph.prefetches_files && !graph.is_sharded())
+            .then(|| QuickRead::new(Arc::clone(&volume), spawner.clone()));
+        Self { volume, sharding, write_behind, quick_read }
     }
 
     /// The sharding layer's section of a statedump.
@@ -300,6 +306,11 @@ impl FileSystem {
         size: u32,
     ) -> Result<ReadBytes, Errno> {
         self.write_behind.drain(handle.inode.gfid).await;
+        if let Some(quick_read) = self.quick_read.as_ref().filter(|_| !handle.has_lost_locks())
+            && let Some(read) = quick_read.read(&handle.inode, offset, size).await
+        {
+            return Ok(read);
+        }
         match self.open_file(handle).await? {
             Some(file) => Box::pin(file.read(caller, offset, size)).await,
             None => self.volume.read(caller, handle, offset, size).await,
@@ -446,6 +457,24 @@ impl FileSystem {
         let has_shards: bool = self.sharding.is_some() && directory.gfid == ROOT;
         let listing: DirStream = self.volume.open_dir(directory)?;
         Ok(if has_shards { listing.hiding(SHARD_DIRECTORY.name) } else { listing })
+    }
+
+    /// Lists entries as [`Volume::read_dir`] does, and remembers their order for prefetching.
+    ///
+    /// # Errors
+    /// Those of [`Volume::read_dir`].
+    pub async fn read_dir(
+        &self,
+        caller: &Caller<'_>,
+        listing: &DirStream,
+        number: u64,
+        mut take: impl FnMut(u64, &DirEntry) -> bool,
+    ) -> Result<bool, Errno> {
+        let note = |number: u64, entry: &DirEntry| {
+            self.quick_read.iter().for_each(|it| it.note_listed(entry));
+            take(number, entry)
+        };
+        self.volume.read_dir(caller, listing, number, note).await
     }
 
     /// The inode and attributes of a listed entry, if they can be trusted without a lookup.

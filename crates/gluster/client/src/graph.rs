@@ -49,6 +49,8 @@ pub struct Graph {
     pub(crate) opens_behind: bool,
     /// The volfile has `performance/write-behind`, without `pass-through`.
     pub(crate) writes_behind: bool,
+    /// The volfile has `performance/quick-read`, and reads do not update the atime.
+    pub(crate) prefetches_files: bool,
 }
 
 /// A child of DHT: a replica set, a disperse set or a single brick.
@@ -168,8 +170,14 @@ impl Graph {
         let is_active = |kind: &str| {
             translators.iter().any(|it| it.kind == kind && it.flag("pass-through") != Some(true))
         };
-        let mut graph =
-            Self { opens_behind, writes_behind: is_active("performance/write-behind"), ..Self::default() };
+        let stamps_reads: bool =
+            translators.iter().any(|it| it.kind == "features/utime" && it.flag("noatime") == Some(false));
+        let mut graph = Self {
+            opens_behind,
+            prefetches_files: is_active("performance/quick-read") && !stamps_reads,
+            writes_behind: is_active("performance/write-behind"),
+            ..Self::default()
+        };
         if top.volume.kind == "features/shard" && top.volume.subvolumes.len() == 1 {
             graph.shard = Some(ShardOptions::new(top.volume).map_err(Unsupported::Option)?);
             top = top.children()?[0].effective()?;

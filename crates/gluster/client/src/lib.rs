@@ -27,6 +27,7 @@ mod healer_client;
 mod inode;
 mod layout;
 mod lock_ranges;
+mod quick_read;
 mod quorum;
 mod replicate;
 mod session;

@@ -328,6 +328,12 @@ impl Session {
         (now < self.valid_until).then(|| self.cache.listing(caller, directory))?
     }
 
+    /// Whether no client, including this one, has changed the inode on this brick after `since`.
+    pub(crate) fn is_unchanged_since(&self, now: Duration, gfid: &Gfid, since: LogicalTime) -> bool {
+        matches!(self.coverage(gfid, since), LeaseCoverage::Until(until) if now < until)
+            && self.cache.is_quiet_since(gfid, since)
+    }
+
     /// Whether leases guarantee that what this session has reported about an inode and its entries, from the
     /// time `since` onwards, is still valid. This client's own changes do not end the guarantee.
     pub fn coverage(&self, gfid: &Gfid, since: LogicalTime) -> LeaseCoverage {

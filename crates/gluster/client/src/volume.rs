@@ -43,9 +43,9 @@ mod xattrs;
 
 use std::sync::Arc;
 
-use gluster_format::ROOT;
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::{CallTime, Caller};
+use gluster_format::{Gfid, ROOT};
 
 use crate::Errno;
 use crate::brick_set::BrickSet;
@@ -126,6 +126,10 @@ impl Volume {
             usage: disk_usage::UsageCache::default(),
             commit_hash: commit_hash::CommitHash::default(),
         }
+    }
+
+    pub(crate) fn cached_inode(&self, gfid: &Gfid) -> Option<Arc<Inode>> {
+        self.inodes.find(gfid)
     }
 
     pub(crate) fn subvolumes(&self) -> &[Arc<Replicate>] {

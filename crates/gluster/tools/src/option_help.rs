@@ -119,6 +119,7 @@ const HELP: &[(&str, &str)] = &[
     ),
     ("network.ping-timeout", "How long a brick may be silent before a client disconnects"),
     ("performance.open-behind", "Open files for reading without a call to the bricks"),
+    ("performance.quick-read", "Prefetch small files for a program that reads a whole directory"),
     ("performance.write-behind", "Buffer the writes to a file that no other client uses"),
     ("performance.write-behind-pass-through", "With `on`, the same as `performance.write-behind off`"),
     ("rebalance.ensure-durability", "Flush a copy before a rebalance removes its source"),

@@ -285,7 +285,8 @@ impl Shape {
             top = "v-write-behind";
         }
         text + &format!(
-            "volume v-open-behind\n type performance/open-behind\n subvolumes {top}\nend-volume\n"
+            "volume v-open-behind\n type performance/open-behind\n subvolumes {top}\nend-volume\n\
+             volume v-quick-read\n type performance/quick-read\n subvolumes v-open-behind\nend-volume\n"
         )
     }
 }

@@ -48,6 +48,13 @@ impl Replicate {
         self.all().iter().filter_map(cover).all(|cover| matches!(cover, LeaseCoverage::Until(_)))
     }
 
+    /// Whether the leases of all bricks prove that the inode has not changed after `since`.
+    pub fn is_unchanged_since(&self, gfid: &Gfid, since: LogicalTime) -> bool {
+        self.all().iter().all(|member| {
+            self.with_session(member, |it, now| Some(it.is_unchanged_since(now, gfid, since))) == Some(true)
+        })
+    }
+
     /// Prefetches a directory's entries into each connected brick's session cache, as far as the bricks
     /// allow.
     pub async fn prefetch_directory(&self, caller: &Caller<'_>, directory: &Gfid) {

@@ -352,6 +352,10 @@ impl Cache {
         self.activity[gfid].ended = LogicalTime::now();
     }
 
+    pub fn is_quiet_since(&self, gfid: &Gfid, since: LogicalTime) -> bool {
+        self.activity[gfid].is_quiet_since(since)
+    }
+
     pub fn coverage(&self, gfid: &Gfid, since: LogicalTime, until: Duration) -> LeaseCoverage {
         let slot = &self.activity[gfid];
         if slot.ended.max(slot.uncovered) > since || self.dropped.contains_key(gfid) {
