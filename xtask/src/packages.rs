@@ -165,7 +165,17 @@ pub const NEEDS: &[Need] = &[
     },
     Need {
         what: "bench",
-        packages: &["fio", "qemu-utils", "nbdkit", "fuse2fs", "nginx"],
+        packages: &[
+            "fio",
+            "qemu-utils",
+            "nbdkit",
+            "fuse2fs",
+            "nginx",
+            "git",
+            "moosefs-master",
+            "moosefs-chunkserver",
+            "moosefs-client",
+        ],
         includes: &["lab", "interop-drbd", "interop-cluster", "gluster"],
         crates: &[],
     },

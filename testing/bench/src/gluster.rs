@@ -10,7 +10,9 @@
 
 mod deployment;
 mod layout;
+mod moosefs;
 mod steps;
+mod two_clients;
 
 use std::path::{Path, PathBuf};
 
@@ -22,7 +24,7 @@ use crate::Effort;
 use crate::comparison::Comparison;
 use crate::figure::{Figure, Goal};
 use crate::report::Report;
-use deployment::{Contender, Deployment};
+use deployment::{Contender, Deployment, seconds};
 use layout::Layout;
 use steps::{Goals, Measure, STEPS};
 
@@ -65,6 +67,13 @@ pub fn whole(effort: Effort, selection: &Selection) -> anyhow::Result<Report> {
     run(effort, selection, vec![Contender::Disk, Contender::Floor, ORIGINAL, OURS], true)
 }
 
+/// Benchmarks everyday programs on two clients. The servers' disks are files in the temporary directory.
+pub fn with_two_clients(effort: Effort, selection: &Selection) -> anyhow::Result<Report> {
+    let segment: Segment = Segment::enter()?;
+    selection.gluster.iter().try_for_each(|packages| version::replace(&segment, packages))?;
+    two_clients::run(effort)
+}
+
 /// Measures the memory of Lockstep's mount while it creates and then lists a million empty files.
 pub fn memory(effort: Effort) -> anyhow::Result<Report> {
     const PARTS: usize = 10;
@@ -77,11 +86,13 @@ pub fn memory(effort: Effort) -> anyhow::Result<Report> {
     let mut figures = Vec::new();
     for part in 1..=PARTS {
         let fill = format!("mkdir -p {part}/$d; for f in $(seq 1000); do : > {part}/$d/$f; done");
-        deployment.seconds(&format!("set -e; for d in $(seq {thousands}); do {fill}; done"))?;
+        seconds(deployment.pool(), &format!("set -e; for d in $(seq {thousands}); do {fill}; done"))?;
         figures.push(resident(format!("the mount after {},000 files", part * thousands))?);
     }
-    deployment
-        .seconds(&format!("[ $(find . -type f -size 0 | wc -l) = {}000 ] || exit", PARTS * thousands))?;
+    seconds(
+        deployment.pool(),
+        &format!("[ $(find . -type f -size 0 | wc -l) = {}000 ] || exit", PARTS * thousands),
+    )?;
     figures.push(resident("the mount after a stat of each".to_owned())?);
     figures.push(Figure::once("a brick then", deployment.resident_mib()?, "MiB", None));
     Ok(Report { figures, ..Report::new(effort.seconds) })

@@ -60,7 +60,13 @@ enum Benchmark {
     /// Compare DRBD with the kernel's, in User Mode Linux
     Uml,
     /// Compare the GlusterFS client and servers with upstream's, a local disk and FUSE's overhead
-    Gluster(gluster::Selection),
+    Gluster {
+        #[command(flatten)]
+        selection: gluster::Selection,
+        /// Run tar, git and others on two clients instead, with bricks on disk, beside GlusterFS and MooseFS
+        #[arg(long, conflicts_with = "volumes")]
+        two_clients: bool,
+    },
     /// Compare the GlusterFS servers with upstream's, under the upstream client
     GlusterServers(gluster::Selection),
     /// Measure the GlusterFS mount's memory with a million files
@@ -108,7 +114,10 @@ fn main() -> ExitCode {
     let (name, run): (&str, &dyn Fn(Effort) -> anyhow::Result<Report>) = match &cli.what {
         Benchmark::Drbd => ("drbd", &drbd::run),
         Benchmark::Uml => ("uml", &uml::run),
-        Benchmark::Gluster(selection) => ("gluster", &|effort| gluster::whole(effort, selection)),
+        Benchmark::Gluster { selection, two_clients: true } => {
+            ("gluster", &|effort| gluster::with_two_clients(effort, selection))
+        }
+        Benchmark::Gluster { selection, .. } => ("gluster", &|effort| gluster::whole(effort, selection)),
         Benchmark::GlusterServers(selection) => {
             ("gluster-servers", &|effort| gluster::servers(effort, selection))
         }

@@ -31,7 +31,7 @@ impl Race {
     }
 
     /// Returns how many times better Lockstep's median is than that of the benchmarked implementation `name`.
-    fn ratio(&self, name: &str) -> f64 {
+    pub fn ratio(&self, name: &str) -> f64 {
         let ours = self.entrants.first().map_or(f64::NAN, |(ours, _)| self.median(ours));
         let other = self.median(name);
         if self.is_rate { ours / other } else { other / ours }

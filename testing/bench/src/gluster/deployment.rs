@@ -115,8 +115,8 @@ impl Deployment {
     fn step(&self, step: &Step, effort: Effort, processor_s: f64) -> anyhow::Result<f64> {
         match &step.measure {
             Measure::Processor => Ok(processor_s),
-            Measure::Seconds => self.seconds(step.script),
-            Measure::Rate(amount, _) => Ok(amount / self.seconds(step.script)?),
+            Measure::Seconds => seconds(&self.pool, step.script),
+            Measure::Rate(amount, _) => Ok(amount / seconds(&self.pool, step.script)?),
             Measure::Fio(work, words) => {
                 let fio = fio::run_arguments(&Target::Path("/mnt/webData/big".into()), *work, effort.seconds)
                     .join(" ");
@@ -140,13 +140,8 @@ impl Deployment {
         }
     }
 
-    /// Runs a shell script in the benchmarked mount and returns its duration in seconds.
-    pub fn seconds(&self, script: &str) -> anyhow::Result<f64> {
-        let timed = format!(
-            "cd /mnt/webData; b=$(date +%s%N)\n{{ {script}\n}} > /run/said\necho $(($(date +%s%N) - b))"
-        );
-        let ns: f64 = self.pool.run_at_client(&timed)?.trim().parse().context("nanoseconds")?;
-        Ok(ns / 1e9)
+    pub const fn pool(&self) -> &Pool {
+        &self.pool
     }
 
     /// Kills a brick, writes files, and returns the seconds from the brick's restart until it is fully
@@ -212,6 +207,14 @@ impl Deployment {
     fn sum_at_client(&self, command: &str) -> anyhow::Result<f64> {
         total(&self.pool.run_at_client(&for_each(MOUNT, command))?)
     }
+}
+
+/// Runs a shell script in the benchmarked mount and returns its duration in seconds.
+pub fn seconds(pool: &Pool, script: &str) -> anyhow::Result<f64> {
+    let timed: String =
+        format!("cd /mnt/webData; b=$(date +%s%N)\n{{ {script}\n}} > /run/said\necho $(($(date +%s%N) - b))");
+    let ns: f64 = pool.run_at_client(&timed)?.trim().parse().context("nanoseconds")?;
+    Ok(ns / 1e9)
 }
 
 fn for_each(pids: &str, command: &str) -> String {

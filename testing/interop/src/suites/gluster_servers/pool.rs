@@ -178,7 +178,10 @@ impl Pool {
 
     /// Mounts a volume at /mnt/VOLUME on the client, with the given implementation.
     pub fn mount(&self, volume: &str, client: Implementation) -> anyhow::Result<()> {
-        let mount_point = format!("/mnt/{volume}");
+        self.mount_at(volume, &format!("/mnt/{volume}"), client)
+    }
+
+    pub fn mount_at(&self, volume: &str, mount_point: &str, client: Implementation) -> anyhow::Result<()> {
         let program = match client {
             Implementation::Lockstep => format!("{} mount.glusterfs", lockstep::path().display()),
             Implementation::GlusterFs => "mount -t glusterfs".to_owned(),

@@ -1,0 +1,124 @@
+//! `bench gluster --two-clients`: everyday programs on two mounts, with bricks on disk, beside GlusterFS and MooseFS.
+//!
+//! Each workload starts as soon as the previous one has ended, so it meets that one's caches and leases.
+
+use anyhow::Context;
+use interop::suites::gluster_servers::Pool;
+
+use super::deployment::{Contender, Deployment, seconds};
+use super::layout::Layout;
+use super::{ORIGINAL, OURS, moosefs};
+use crate::Effort;
+use crate::figure::{Figure, Goal};
+use crate::fio::{self, READ_16, Target, WRITE_16, Workload};
+use crate::race::Race;
+use crate::report::Report;
+
+const FIRST: &str = "/mnt/webData";
+const SECOND: &str = "/mnt/second";
+
+const SYSTEMS: [(&str, Option<Contender>); 3] =
+    [("Lockstep", Some(OURS)), ("GlusterFS", Some(ORIGINAL)), ("MooseFS", None)];
+const ROW_GOALS: &[(&str, f64)] = &[("GlusterFS", 1.0), ("MooseFS", 1.0)];
+const MEAN_GOALS: [(&str, f64); 2] = [("GlusterFS", 5.0), ("MooseFS", 2.0)];
+
+/// Creates 1,200 text files of up to 29 KiB in 132 directories, as archives and as a repository.
+const PREPARE: &str = "set -e; mkdir /run/tree; cd /run/tree
+for a in $(seq 12); do for b in $(seq 10); do mkdir -p $a/$b; for f in $(seq 10); do
+    seq $a$b$f 99999999 | head -c $((a * b * f * 24)) > $a/$b/$f
+done; done; done
+tar -cf /run/tree.tar .; tar -cf /run/part.tar 5 6 7
+git init -q; git add .; git -c user.name=bench -c user.email=bench@localhost commit -qm tree; git gc -q";
+
+enum Work {
+    /// A script that starts in the first mount. `$second` is the other.
+    Script(&'static str),
+    Fio(Workload),
+}
+
+const WORKLOADS: [(&str, Work); 11] = [
+    ("untar 1,200 files", Work::Script("mkdir tree; tar -xf /run/tree.tar -C tree")),
+    (
+        "read that tree from the other client",
+        Work::Script("[ $(tar -cf - -C $second/tree . | wc -c) = $(wc -c < /run/tree.tar) ]"),
+    ),
+    ("rm -rf after the other client has read", Work::Script("rm -rf tree")),
+    (
+        "four untars of 300 files at once",
+        Work::Script("mkdir 1 2 3 4; seq 4 | xargs -n 1 -P 4 tar -xf /run/part.tar -C"),
+    ),
+    ("git clone", Work::Script("git clone -q /run/tree clone")),
+    (
+        "git status from the other client",
+        Work::Script("changes=$(git -C $second/clone status --porcelain); [ -z \"$changes\" ]"),
+    ),
+    (
+        "20,000 writes of 512 bytes, then fsync",
+        Work::Script("dd if=/dev/zero of=log bs=512 count=20000 conv=fsync"),
+    ),
+    ("write 256 MiB with fsync", Work::Script("dd if=/dev/zero of=big bs=1M count=256 conv=fsync")),
+    (
+        "read it from the other client",
+        Work::Script("dd if=$second/big of=/dev/null bs=1M 2>&1 | grep '^268435456 bytes'"),
+    ),
+    ("4 KiB direct random write, depth 16", Work::Fio(WRITE_16)),
+    ("4 KiB direct random read, depth 16", Work::Fio(READ_16)),
+];
+
+pub fn run(effort: Effort) -> anyhow::Result<Report> {
+    let row = |(what, work): &(&str, Work)| {
+        let is_rate: bool = matches!(work, Work::Fio(_));
+        let entrants: Vec<(&str, Vec<f64>)> = SYSTEMS.map(|(name, _)| (name, Vec::new())).into();
+        Race {
+            what: (*what).to_owned(),
+            unit: if is_rate { "/s" } else { "ms" },
+            is_rate,
+            entrants,
+            goals: ROW_GOALS,
+        }
+    };
+    let mut races: Vec<Race> = WORKLOADS.iter().map(row).collect();
+    for round in 0..effort.rounds {
+        // Each round starts with another system.
+        for system in (round..round + SYSTEMS.len()).map(|turn| turn % SYSTEMS.len()) {
+            let (name, contender): (&str, Option<Contender>) = SYSTEMS[system];
+            let values: Vec<f64> = deploy_and_measure(contender, effort).context(name)?;
+            eprintln!("round {} {name}: {values:.0?}", round + 1);
+            races.iter_mut().zip(values).for_each(|(race, value)| race.entrants[system].1.push(value));
+        }
+    }
+    let mean = |(peer, goal): (&str, f64)| {
+        let logarithm: f64 = races.iter().map(|race| race.ratio(peer).ln()).sum::<f64>() / races.len() as f64;
+        Figure::once(
+            format!("geometric mean against {peer}"),
+            logarithm.exp(),
+            "times",
+            Some(Goal::AtLeast(goal)),
+        )
+    };
+    Ok(Report { figures: MEAN_GOALS.map(mean).into(), races, ..Report::new(effort.seconds) })
+}
+
+fn deploy_and_measure(contender: Option<Contender>, effort: Effort) -> anyhow::Result<Vec<f64>> {
+    let Some(contender @ Contender::Volume { client, .. }) = contender else {
+        return measure(&moosefs::deploy(Layout::Replicated.servers(), &[FIRST, SECOND])?, effort);
+    };
+    let deployment: Deployment = Deployment::start(contender, Layout::Replicated, "")?;
+    deployment.pool().mount_at("webData", SECOND, client)?;
+    measure(deployment.pool(), effort)
+}
+
+fn measure(pool: &Pool, effort: Effort) -> anyhow::Result<Vec<f64>> {
+    effort.limit_mbit.map_or(Ok(()), |mbit| pool.limit_client(mbit))?;
+    pool.run_at_client(PREPARE)?;
+    let one = |work: &Work| match work {
+        Work::Script(script) => Ok(1000.0 * seconds(pool, &format!("set -e; second={SECOND}; {script}"))?),
+        Work::Fio(workload) => {
+            let words: Vec<String> =
+                fio::run_arguments(&Target::Path(format!("{FIRST}/big")), *workload, effort.seconds);
+            let report: String = pool.run_at_client(&format!("fio {} --size=256m", words.join(" ")))?;
+            anyhow::Ok(fio::parse_report(&report, *workload)?.iops)
+        }
+    };
+    WORKLOADS.iter().map(|(what, work)| one(work).context(*what)).collect()
+}
