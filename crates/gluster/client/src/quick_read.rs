@@ -121,8 +121,7 @@ impl QuickRead {
     }
 
     fn fetch(&self, inode: Arc<Inode>) {
-        if !self.volume.subvolumes()[inode.subvolume()].is_unchanged_since(&inode.gfid, LogicalTime::now())
-        {
+        if !self.volume.subvolumes()[inode.subvolume()].is_unchanged_since(&inode.gfid, LogicalTime::now()) {
             return;
         }
         let (sender, receiver) = oneshot::channel::<Arc<ReadBytes>>();

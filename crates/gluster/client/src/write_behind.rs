@@ -17,7 +17,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_channel::oneshot;
-use futures_util::future::{join_all, select};
+use futures_util::future::{Either, join_all, select};
 use gluster_format::Gfid;
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::{CallTime, Caller};
@@ -46,12 +46,13 @@ pub(crate) struct WriteBehind {
     volume: Arc<Volume>,
     store: Arc<dyn BufferStore>,
     spawner: Spawner,
+    is_enabled: bool,
     state: Mutex<State>,
 }
 
 #[derive(Default)]
 struct State {
-    is_enabled: bool,
+    is_stopped: bool,
     queues: BTreeMap<Gfid, Queue>,
     /// The file of each [`Exclusion`].
     excluded: Vec<Gfid>,
@@ -76,7 +77,7 @@ impl WriteBehind {
         store: Arc<dyn BufferStore>,
         spawner: Spawner,
     ) -> Arc<Self> {
-        Arc::new(Self { volume, store, spawner, state: State { is_enabled, ..State::default() }.into() })
+        Arc::new(Self { volume, store, spawner, is_enabled, state: Mutex::default() })
     }
 
     fn replicas(&self, inode: &Inode) -> &Arc<Replicate> {
@@ -106,10 +107,14 @@ impl WriteBehind {
         drop(self.exclude(gfid).await);
     }
 
-    /// Flushes all files, and buffers nothing from then on.
+    /// Flushes all files, and buffers nothing until [`Self::resume`].
     pub async fn stop(&self) {
-        locked(&self.state).is_enabled = false;
+        locked(&self.state).is_stopped = true;
         join_all(self.buffered_files().into_iter().map(|gfid| self.drain(gfid))).await;
+    }
+
+    pub fn resume(&self) {
+        locked(&self.state).is_stopped = false;
     }
 
     /// Flushes a file that is being closed, and gives its delegation up.
@@ -136,7 +141,7 @@ impl WriteBehind {
             let _ = room.await;
         }
         handle.writer.check_write()?;
-        if !locked(&self.state).is_enabled || handle.flags & O_DSYNC != 0 || handle.has_lost_locks() {
+        if !self.is_enabled || handle.flags & O_DSYNC != 0 || handle.has_lost_locks() {
             return Ok(None);
         }
         handle.writer.replace_pid(Some(caller.pid));
@@ -191,7 +196,7 @@ impl WriteBehind {
     ) -> Option<Iatt> {
         let (gfid, replicas): (Gfid, &Arc<Replicate>) = (inode.gfid, self.replicas(inode));
         let state: &mut State = &mut locked(&self.state);
-        if !state.is_enabled || state.excluded.contains(&gfid) {
+        if state.is_stopped || state.excluded.contains(&gfid) {
             return None;
         }
         let push = |queue: &mut Queue| {
@@ -215,13 +220,17 @@ impl WriteBehind {
     /// Sends a file's changes until none is left, and then removes its queue.
     async fn flush(&self, inode: &Arc<Inode>, replicas: &Replicate) {
         let gfid: &Gfid = &inode.gfid;
-        let mut is_late: bool = false;
+        // The number of changes that have waited for the whole delay.
+        let mut overdue: usize = 0;
         loop {
             let due: Option<oneshot::Receiver<()>> = self.with_queue(gfid, Queue::until_due).flatten();
-            if let Some(due) = due.filter(|_| !is_late) {
-                is_late = select(due, self.volume.transport().sleep(DELAY)).await.factor_first().0.is_ok();
+            if let Some(due) = due.filter(|_| overdue == 0)
+                && let Either::Right(_) = select(due, self.volume.transport().sleep(DELAY)).await
+            {
+                overdue = self.with_queue(gfid, |queue| queue.len()).unwrap_or_default();
             }
             let mut batch: Vec<Change> = self.with_queue(gfid, Queue::take_batch).unwrap_or_default();
+            overdue = overdue.saturating_sub(batch.len());
             let outcome: Result<(), Errno> = change::apply(&self.volume, inode, &batch).await;
             let state: &mut State = &mut locked(&self.state);
             let queue: &mut Queue = state.queues.get_mut(gfid).expect("only this task removes the queue");

@@ -44,6 +44,10 @@ impl FileSystem {
         self.write_behind.stop().await;
     }
 
+    pub fn resume_buffering(&self) {
+        self.write_behind.resume();
+    }
+
     /// Completes the changes that a dead process had buffered, before any other operation. The caller must report the
     /// failures once it has reopened that process's files.
     pub async fn replay(&self, inherited: Vec<Box<dyn Buffer>>) -> Vec<Arc<WriteFailure>> {

@@ -51,6 +51,10 @@ impl Queue {
         &self.attributes
     }
 
+    pub fn len(&self) -> usize {
+        self.changes.len()
+    }
+
     pub fn is_empty(&self) -> bool {
         self.changes.is_empty()
     }

@@ -27,6 +27,7 @@ pub(crate) async fn replay(volume: &Volume, inherited: Vec<Box<dyn Buffer>>) -> 
         }
     }
     let replay_file = async |(gfid, mut changes): (Gfid, VecDeque<Change>)| {
+        tracing::info!(gfid = %uuid::Uuid::from_bytes(gfid), "replaying {} buffered changes", changes.len());
         volume.subvolumes().iter().for_each(|set| set.confine(gfid));
         let outcome: Result<(), Errno> = apply_all(volume, gfid, &mut changes).await;
         let failure: Option<Arc<WriteFailure>> =
