@@ -17,8 +17,10 @@
 //! | `sync`, `sync b1` | disks write back |
 //! | `on c2>b1 MkDir: kill c2, cut b1` | faults before the reply to the next call with this text in its line of the trace |
 //! | `until c3>b1 Fsync &` | running steps continue until such a call is served |
+//! | `wait 7 &` | running steps continue for 7 ms |
 //! | `within 9: kill c0` | faults at one of the next 9 calls that change a disk |
 
+mod buffering;
 mod dispersal;
 mod distribution;
 mod migrating_xattrs;
@@ -112,6 +114,7 @@ impl Runner {
             match words[0] {
                 "on" | "within" => is_complete &= self.world.lock().arm_fault(step),
                 "until" => is_complete &= self.wait_for(words[1..].join(" ")),
+                "wait" => self.wait(words[1].parse::<u64>().expect("a number") * MS),
                 "remount" => self.remount(Phase::During),
                 "c0" | "c1" | "c2" | "c3" => self.start(number(words[0]), async move |mount| {
                     if let Err(errno) = mount.run_step(&words[1..]).await {

@@ -59,6 +59,12 @@ pub const SCENARIOS: &[Scenario<GlusterContext>] = &[
     scenario("leases-and-an-unfinished-change", false, |_| check(Lockstep, "unfinished_change")),
     scenario("leases-and-an-open-reader", false, |_| check(Lockstep, "open_reader")),
     scenario("leases-of-a-stopped-daemon-end", false, |_| check(Lockstep, "stopped_holder")),
+    scenario("leases-returned-in-bulk", false, |_| check(Lockstep, "leases_are_returned_in_bulk")),
+    scenario("leases-and-prefetched-files", false, |_| check(Lockstep, "prefetched_files_follow_changes")),
+    scenario("write-behind-merges", false, |_| merged_writes()),
+    scenario("write-behind-is-visible", false, |_| check(Lockstep, "buffered_changes_are_visible")),
+    scenario("write-behind-outlives-the-daemon", false, |_| check(Lockstep, "buffers_outlive_the_daemon")),
+    scenario("write-behind-reports-errors", false, |_| check(Lockstep, "buffered_errors_are_reported")),
 ];
 
 const CHECKS: &str = concat!(
@@ -67,6 +73,7 @@ const CHECKS: &str = concat!(
     include_str!("mounting/options.py"),
     include_str!("mounting/restarts.py"),
     include_str!("mounting/leases.py"),
+    include_str!("mounting/write_behind.py"),
     include_str!("mounting/settings.py"),
     include_str!("mounting/administration.py"),
     "globals()[sys.argv[1]]()"
@@ -103,6 +110,13 @@ pub fn call(pool: &Pool, function: &str) -> anyhow::Result<()> {
 
 fn check(servers: Implementation, function: &str) -> anyhow::Result<()> {
     call(&start_pool(&[servers; 2])?, function)
+}
+
+fn merged_writes() -> anyhow::Result<()> {
+    let pool: Pool = start_pool(&[Lockstep; 2])?;
+    call(&pool, "writes_are_merged")?;
+    pool.run(0, "gluster volume set v performance.write-behind off")?;
+    call(&pool, "writes_are_not_merged")
 }
 
 /// A mount of one subvolume must not take that subvolume's hash ranges for layouts with holes.

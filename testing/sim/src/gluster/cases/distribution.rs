@@ -39,6 +39,16 @@ fn a_resurrected_directory_is_removed_again() {
 }
 
 #[test]
+fn a_restarted_brick_flushes_the_rmdirs_of_its_predecessor() {
+    check(
+        &volume(3, Single),
+        "c0 Mkdir d; c0 Write d/a; c0 Write d/b; sync
+         c0 Unlink d/a; c0 Unlink d/b; c0 Rmdir d; kill b0; kill b1; kill b2; c1 Mkdir d; c1 Write d/a w0 s
+         power b0; power b1; power b2",
+    );
+}
+
+#[test]
 fn a_file_is_found_without_its_link_file() {
     check(
         &volume(3, Single),

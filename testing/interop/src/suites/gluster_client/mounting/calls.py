@@ -48,6 +48,8 @@ def worst_cost(place, count, prepare, operation, budget):
         path, tries = directory / name, []
         while len(tries) < 3 and not any(calls <= budget[0] and requests <= budget[1] for calls, requests in tries):
             sh(f'rm -rf {path} {path}.new')
+            # The first lookup of a removed directory's name goes to the bricks.
+            if tries: os.path.exists(path)
             if prepare: prepare(path), os.path.exists(path)
             tries.append(cost(place, count, operation, path))
         worst = tuple(map(max, worst, min(tries)))

@@ -1,0 +1,88 @@
+# Write-behind, prefetching and bulk recalls on our bricks.
+
+def calls_of(place, work):
+    before = counts(place)['calls']
+    work()
+    return counts(place)['calls'] - before
+
+def calls_of_small_writes(place, name, flags=0):
+    fd, data = os.open(place / name, os.O_WRONLY | os.O_CREAT | flags), os.urandom(512 * 400)
+    calls = calls_of(place, lambda: [os.write(fd, data[at:at + 512]) for at in range(0, len(data), 512)])
+    os.close(fd)
+    assert (place / name).read_bytes() == data
+    return calls
+
+def writes_are_merged():
+    a = mount('a')
+    for flags, is_merged in (0, True), (os.O_APPEND, True), (os.O_DSYNC, False), (os.O_DIRECT, False):
+        calls = calls_of_small_writes(a, str(flags), flags)
+        assert calls < 400 if is_merged else calls >= 800, (flags, calls)
+
+def writes_are_not_merged():
+    assert calls_of_small_writes(mount('b'), 'off') >= 800
+
+def buffered_file(path, flags=0):
+    """Opens a new file, and leaves it with a buffered write, mode and mtime."""
+    path.parent.mkdir()
+    fd = os.open(path, os.O_WRONLY | os.O_CREAT | flags)
+    os.write(fd, b'sent '), os.write(fd, b'buffered'), os.fchmod(fd, 0o640), os.utime(fd, (5, 7))
+    return fd
+
+def check_buffered_file(path):
+    found, = [entry.stat() for entry in os.scandir(path.parent)]
+    assert (found.st_size, found.st_mode, found.st_mtime, path.read_text()) == (13, 0o100640, 7, 'sent buffered'), (path, found)
+
+def buffered_changes_are_visible():
+    a = mount('a')
+    for number, reader in enumerate(20 * [a, mount('b'), mount_real('real')]):
+        fd = buffered_file(a / f'{number}/f')
+        check_buffered_file(reader / f'{number}/f')
+        os.close(fd)
+
+def buffers_outlive_the_daemon():
+    """Another mount waits for the successor, which replays the changes."""
+    a, b = mount('a'), mount('b')
+    for number in range(8):
+        worker = daemon(a)
+        fd = buffered_file(a / f'{number}/f', number % 2 * os.O_APPEND)
+        os.kill(worker, signal.SIGKILL)
+        check_buffered_file(b / f'{number}/f')
+        os.close(fd)
+    assert 'replaying' in log(a)
+
+def buffered_errors_are_reported():
+    a = mount('a')
+    for number, restarts in enumerate([False, True]):
+        fd = buffered_file(a / f'{number}/f')
+        other = os.open(a / f'{number}/f', os.O_WRONLY)
+        # The bricks' file system refuses this offset.
+        until(lambda: os.pwrite(fd, b's', 0) and not error(os.pwrite, fd, b'x', 1 << 60))
+        assert os.fstat(fd).st_size == 13
+        if restarts: kill(a)
+        assert [error(os.write, fd, b'!') for _ in range(2)] == [errno.EFBIG, None]
+        assert [error(os.fsync, fd), error(os.fsync, fd), error(os.close, fd)] == [errno.EFBIG, None, None]
+        assert error(os.close, other) == errno.EFBIG
+        assert (a / f'{number}/f').read_text() == 'sent buffered!'
+
+def leased_files(writer, reader, count):
+    (writer / 'd').mkdir()
+    for number in range(count): (writer / f'd/{number}').write_text('old')
+    # No other client gets a lease on a file that has just been changed.
+    time.sleep(2)
+    return [f'd/{name}' for name in os.listdir(reader / 'd')]
+
+def prefetched_files_follow_changes():
+    a, b = mount('a'), mount('b')
+    names = leased_files(a, b, 20)
+    read = lambda some: {(b / name).read_text() for name in some}
+    assert read(names[:2]) == {'old'}
+    assert calls_of(b, lambda: read(names[2:14])) < 12
+    (a / names[14]).write_text('new'), (b / names[15]).write_text('new')
+    assert (read(names[14:16]), read(names[16:])) == ({'new'}, {'old'})
+
+def leases_are_returned_in_bulk():
+    a, b = mount('a'), mount('b')
+    names = leased_files(a, b, 400)
+    calls = calls_of(b, lambda: sh(f'rm -r {a}/d'))
+    assert calls < 200 and not any((b / name).exists() for name in names), calls
+

@@ -1,0 +1,37 @@
+//! Scripts for write-behind and prefetching, whose preconditions few seeds meet.
+
+use super::Replication::{self, Arbiter, Single, Three, TwoAuto};
+use super::{Shape, check, volume};
+
+fn buffering(replication: Replication) -> Shape {
+    Shape { writes_behind: true, ..volume(1, replication) }
+}
+
+#[test]
+fn another_client_sees_buffered_writes() {
+    check(&buffering(Single), "c0 Write a w0 w1 w2 w0 p &; wait 7 &; c1 Read a");
+}
+
+#[test]
+fn a_successor_replays_buffered_writes_before_another_client_writes() {
+    for replication in [Single, TwoAuto, Arbiter] {
+        check(&buffering(replication), "c0 Write a w0 w1 w2 w0 p &; wait 7 &; kill c0 &; c1 Write a r w1");
+    }
+}
+
+#[test]
+fn buffered_writes_avoid_a_brick_that_has_lost_the_delegation() {
+    for replication in [Single, Three] {
+        check(&buffering(replication), "c0 Write a w0 w1 p &; wait 5 &; kill b0 &; wait 3 &; c1 Write a w1");
+    }
+}
+
+#[test]
+fn prefetched_data_follows_changes() {
+    check(
+        &buffering(TwoAuto),
+        "c0 Write a w0; c0 Write b w0; c0 Write c w0
+         c0 List; c0 Read a; c0 Read b; c0 Write c w1; c0 Read c
+         c0 List; c0 Read a; c0 Read b; c1 Write c w2; c0 Read c",
+    );
+}
