@@ -51,6 +51,9 @@ impl DisperseSet {
         let (good, mut ruling): (BrickSet, Ruling) = (transaction.good(), Ruling::default());
         let named = || entries.iter().filter_map(|(brick, entry)| Some((*brick, entry.as_ref().ok()?)));
         let (mut has_victim, mut replacement): (bool, Option<&Iatt>) = (false, None);
+        let is_on_all_good: bool = good.difference(named().map(|(brick, _)| brick).collect()).is_empty();
+        // A rename's target that has enough fragments only with those of stale bricks.
+        let mut half_replaced: Option<&Iatt> = None;
         for (gfid, holders) in groups(named().map(|(brick, it)| (brick, it.gfid))) {
             let witness = named()
                 .filter(|(brick, _)| holders.contains(*brick))
@@ -75,7 +78,11 @@ impl DisperseSet {
                 has_victim |= has_good_holder;
                 continue;
             }
-            replacement = replacement.or(has_good_holder.then_some(attributes));
+            if has_good_holder && is_on_all_good && !inode.absent().intersection(good).is_empty() {
+                half_replaced = half_replaced.or(Some(attributes));
+            } else {
+                replacement = replacement.or(has_good_holder.then_some(attributes));
+            }
             // A rename has replaced the remnant, which cannot be undone.
             if has_good_holder && ruling.remnant.is_some()
                 || self.is_last_name(&inode, holders, (transaction.gfid(), name.to_vec()), gfid).await
@@ -85,6 +92,7 @@ impl DisperseSet {
                 {
                     ruling.remnant = Some(gfid);
                     replacement.take_if(|it| it.gfid == gfid);
+                    half_replaced.take_if(|it| it.gfid == gfid);
                     continue;
                 }
                 return Ok(Ruling { remnant: ruling.remnant, ..Ruling::keep(attributes) });
@@ -101,8 +109,9 @@ impl DisperseSet {
             }
         }
         // The rename's target is left on too few bricks, so undoing the rename would leave the name unused.
-        has_victim |= ruling.remnant.is_some();
-        ruling.winner = ruling.winner.or_else(|| replacement.filter(|_| has_victim).cloned());
+        has_victim |= ruling.remnant.is_some() || half_replaced.is_some();
+        ruling.winner =
+            ruling.winner.or_else(|| replacement.or(half_replaced).filter(|_| has_victim).cloned());
         Ok(ruling)
     }
 

@@ -231,3 +231,12 @@ fn a_torn_stripe_stays_torn_when_its_overwrite_is_rolled_back() {
          c2 heal b0; c0 Read a; on c0>b2 FSetXattr: kill c0; c0 Write a w0; on c1>b0 FSetXattr: kill c1; c1 Write a w0",
     );
 }
+
+#[test]
+fn a_name_survives_an_interrupted_rename_over_a_file_that_stale_bricks_have_too() {
+    check(
+        &dispersed(3, 2),
+        "c0 Write a w0; c0 Write b w0; c0 Write c w0; cut b0; cut b4; c0 Rename b a; sync
+         on c0>b3 Rename: power b3; c0 Rename c a; mend; c0 Stat c; c0 Stat a",
+    );
+}
