@@ -14,7 +14,7 @@ use super::{CTIME, DataChange, Volume, as_directory, merge};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::inode::Inode;
-use crate::replicate::{Replies, TransactionType};
+use crate::replicate::{LookupResult, Replies, TransactionType, is_link};
 
 /// The bits of SETATTR's `valid` mask (`GF_SET_ATTR_*`).
 const SET_MODE: i32 = 0x1;
@@ -133,6 +133,11 @@ impl Volume {
                 answer => answer?,
             };
             let found = answer.decode::<Reply<'_, Attributes>>()?.0.body.attributes;
+            if is_link(&found) && self.can_migrate(inode) {
+                // A migration publishes its destination on one replica after the other, and lookups decide when it counts.
+                let copy: LookupResult = Box::pin(self.inode_on(at, gfid).lookup()).await?;
+                return Ok(copy.attributes);
+            }
             if inode.readable(at).is_none_or(|readable| readable.metadata.contains(member)) {
                 return Ok(found);
             }

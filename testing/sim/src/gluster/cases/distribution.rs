@@ -181,3 +181,11 @@ fn an_rmdir_that_has_lost_its_lock_is_not_acknowledged() {
         "c0 Mkdir d; c0 Rmdir d &; until c0>b1 FsyncDir &; cut b0 c0 &; mend &; c1 Stat d",
     );
 }
+
+#[test]
+fn stat_never_shows_the_mode_of_a_half_published_destination() {
+    check(
+        &growing(Replication::TwoAuto),
+        "c0 Write a w0; remount; c0 Stat a; c3 rebalance &; until SetAttr #1 700 &; c0 Stat #1",
+    );
+}
