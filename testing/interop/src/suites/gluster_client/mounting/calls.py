@@ -116,7 +116,7 @@ def killed_in_a_recall():
     creators = [spawn(create, place / 'd/f')]
     time.sleep(0.2)
     creators.append(spawn(create, third / 'd/g'))
-    until(lambda: '(recall) D' in sh(f'cat /proc/{daemon(place)}/task/*/stat || true'), 6)
+    until(lambda: '(notify) D' in sh(f'cat /proc/{daemon(place)}/task/*/stat || true'), 6)
     kill(place)
     os.kill(daemon(stopped), signal.SIGCONT)
     finish(*creators)
