@@ -250,6 +250,18 @@ impl DisperseSet {
         }
     }
 
+    /// Takes a brick that has lost its fragment out of this client's transaction, which would otherwise take a new, empty
+    /// copy for the one that it has seen. Does not wait, because the caller may be part of that transaction.
+    pub(super) fn forget_fragment(&self, gfid: &Gfid, brick: usize) {
+        if let Some(lock) = self.eager_lock(gfid)
+            && let Some(transaction) = lock.current.try_lock().and_then(|current| current.clone())
+            && transaction.found().present().contains(brick)
+        {
+            transaction.drop_bricks(BrickSet::one(brick));
+            lock.end_soon();
+        }
+    }
+
     /// Ends all of this client's transactions.
     pub async fn end_transactions(&self) {
         let all: Vec<Gfid> = locked(&self.eager_locks.0).keys().copied().collect();

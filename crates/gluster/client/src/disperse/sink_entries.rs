@@ -226,6 +226,7 @@ impl SinkEntry<'_> {
             .next()
             .filter(|_| inode.absent().contains(self.brick))
             .ok_or(Errno::AGAIN)?;
+        self.set.forget_fragment(&gfid, self.brick);
         let has_data: bool = matches!(kind(mode), FILE | DIRECTORY);
         self.set.mark_for_new_copy(gfid, &inode, has_data).await?;
         let latest = |counter: usize| {
