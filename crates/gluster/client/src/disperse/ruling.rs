@@ -80,6 +80,10 @@ impl DisperseSet {
             }
             if has_good_holder && is_on_all_good && !inode.absent().intersection(good).is_empty() {
                 half_replaced = half_replaced.or(Some(attributes));
+                // Undo the rename if its target is readable, or the stale bricks' name for it would be restored.
+                if inode.sources(DATA).len() >= self.data_bricks() {
+                    replacement = Some(attributes);
+                }
             } else {
                 replacement = replacement.or(has_good_holder.then_some(attributes));
             }
