@@ -36,7 +36,10 @@ impl Replicate {
                 Some(connected) => Box::pin(self.call_on(connected, one, caller, byte, next)).await,
                 None => Box::pin(self.call(one, caller, byte, next)).await,
             };
-            let is_quota: bool = probe.errors().all(|errno| errno == Errno::DQUOT);
+            // A nearly full disk may admit the byte too. A brick with quota grants no write delegation.
+            let is_buffered: bool =
+                matches!(request(*replica), Request::Write(it) if self.is_confined(&it.gfid));
+            let is_quota: bool = probe.errors().next().map_or(!is_buffered, |errno| errno == Errno::DQUOT);
             *reply = Err(if is_quota { Errno::DQUOT } else { Errno::NOSPC });
         }
     }

@@ -66,6 +66,10 @@ impl Replicate {
         self.pinned_files().insert(gfid);
     }
 
+    pub(super) fn is_confined(&self, gfid: &Gfid) -> bool {
+        self.pinned_files().contains(gfid)
+    }
+
     pub fn unpin(&self, gfid: &Gfid) {
         self.pinned_files().remove(gfid);
         for (member, brick) in self.bricks.iter().enumerate() {
@@ -79,8 +83,7 @@ impl Replicate {
     pub(super) fn lacks_delegation(&self, member: usize, request: &Request<'_>) -> bool {
         let reach = request.footprint().filter(|it| matches!(it.effect, Effect::Changes | Effect::Locks));
         reach.iter().flat_map(|reach| reach.inodes()).any(|gfid| {
-            let is_confined: bool = self.pinned_files().contains(&gfid);
-            is_confined
+            self.is_confined(&gfid)
                 && self.with_session(member, |session, _| Some(session.is_pinned(&gfid))) != Some(true)
         })
     }
