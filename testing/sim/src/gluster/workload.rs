@@ -186,12 +186,7 @@ impl Mount {
                 let handle = volume.open(caller, Arc::clone(&found.inode), OFlags::RDWR.bits()).await?;
                 self.use_file(found, &handle, uses).await
             }
-            Action::Read => self.cat(found).await,
-            Action::Truncate => {
-                let blocks = self.random(BLOCKS.into()) as u32;
-                let run = async |_| volume.truncate(caller, &found.inode, self.offset(blocks)).await;
-                self.record(truncation(found, blocks), run).await.map(drop)
-            }
+
             Action::Unlink => self
                 .record(removal, async |_| volume.unlink(caller, &entry.parent.inode, &entry.name).await)
                 .await
@@ -210,6 +205,13 @@ impl Mount {
     /// name is replaced by a stat.
     pub async fn act_on_inode(&self, action: Action, found: &Found) -> Result<(), Errno> {
         match action {
+            Action::Read => self.cat(found).await,
+            Action::Truncate => {
+                let blocks = self.random(BLOCKS.into()) as u32;
+                let run =
+                    async |_| self.volume.truncate(&self.caller, &found.inode, self.offset(blocks)).await;
+                self.record(truncation(found, blocks), run).await.map(drop)
+            }
             Action::Chmod => self.chmod(found).await,
             Action::SetXattr => self.set_xattr(found, Attribute::User).await,
             Action::RemoveXattr => self.remove_xattr(found, Attribute::User).await,

@@ -1,5 +1,10 @@
 //! INODELK and ENTRYLK locks across a disperse set.
 
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_channel::oneshot;
+use futures_util::future::{Either, select};
 use gluster_format::Gfid;
 use gluster_format::fop::{
     ANONYMOUS_FD, EntryLk, EntryLockCommand, FInodeLk, InodeLk, LockCommand, LockKind, LockRange, Request,
@@ -12,6 +17,9 @@ use super::target::Target;
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
+
+/// Bounds a wait that is out of the lock order, and could therefore be part of a cycle.
+const OUT_OF_ORDER_WAIT: Duration = Duration::from_secs(5);
 
 /// The part of an inode that a lock covers.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -143,6 +151,22 @@ impl DisperseSet {
         }
         let absent: BrickSet = answers.failed_with(Errno::NOENT).union(answers.failed_with(Errno::STALE));
         Ok(BrickLock { id, connected, granted, absent, had_to_wait })
+    }
+
+    /// Waits until the transactions that hold an inode's lock now have ended. The caller may hold other locks.
+    pub(super) async fn wait_for_holders(self: &Arc<Self>, gfid: Gfid) -> Result<(), Errno> {
+        let set: Arc<Self> = Arc::clone(self);
+        let (sender, granted) = oneshot::channel::<()>();
+        self.transport.spawn(Box::pin(async move {
+            if let Ok(lock) = set.lock(set.whole_inode(gfid, &set.name, 0), LockKind::Write, true).await {
+                set.unlock(&lock).await;
+                let _ = sender.send(());
+            }
+        }));
+        match select(granted, self.transport.sleep(OUT_OF_ORDER_WAIT)).await {
+            Either::Left((Ok(()), _)) => Ok(()),
+            _ => Err(Errno::AGAIN),
+        }
     }
 
     /// Sends the requests that release a lock. The result completes when the bricks have replied.

@@ -134,7 +134,7 @@ impl DisperseSet {
 
     /// Applies a ruling to every brick that differs. A good brick on which that fails is dropped.
     async fn enforce(
-        &self,
+        self: &Arc<Self>,
         transaction: &Transaction,
         name: &[u8],
         entries: &Entries,

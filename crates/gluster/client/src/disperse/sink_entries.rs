@@ -3,6 +3,8 @@
 //! An inode that has moved is *parked*: renamed to a hidden name in the directory that is being healed. It gets
 //! its proper name when that one is healed.
 
+use std::sync::Arc;
+
 use gluster_format::Gfid;
 use gluster_format::brick::ANONYMOUS_INODE_DIR_PREFIX;
 use gluster_format::dict::{Dict, Value};
@@ -33,7 +35,7 @@ fn parked_name(gfid: Gfid) -> Vec<u8> {
 
 /// A name in a locked directory, on one brick.
 pub struct SinkEntry<'a> {
-    pub set: &'a DisperseSet,
+    pub set: &'a Arc<DisperseSet>,
     pub transaction: &'a Transaction,
     pub brick: usize,
     pub name: &'a [u8],
@@ -207,11 +209,26 @@ impl SinkEntry<'_> {
         }
     }
 
+    /// Surveys an inode. If this brick lacks it, first makes sure that no transaction counts on the fragment that an
+    /// interrupted removal has taken. A directory is locked for its removal, so no other client's transaction spans that.
+    async fn survey_for_copy(&self, wanted: &Iatt) -> Result<Health, Errno> {
+        let inode: Health = self.set.survey(wanted.gfid).await;
+        if !inode.absent().contains(self.brick) {
+            return Ok(inode);
+        }
+        self.set.forget_fragment(&wanted.gfid, self.brick);
+        if kind(wanted.mode) == DIRECTORY || inode.locks() <= self.set.holds_lock(&wanted.gfid).into() {
+            return Ok(inode);
+        }
+        self.set.wait_for_holders(wanted.gfid).await?;
+        Ok(self.set.survey(wanted.gfid).await)
+    }
+
     /// Gives the name to the `wanted` inode. If the brick lacks the inode, it gets an empty and outdated copy.
     async fn create(&self, wanted: &Iatt) -> Result<(), Errno> {
         let (parent, name, gfid, mode) =
             (self.transaction.gfid(), self.name.into(), wanted.gfid, wanted.mode);
-        let inode: Health = self.set.survey(gfid).await;
+        let inode: Health = self.survey_for_copy(wanted).await?;
         if inode.present().contains(self.brick) && kind(mode) == DIRECTORY {
             return Box::pin(self.move_directory_here(gfid)).await;
         }
@@ -226,7 +243,7 @@ impl SinkEntry<'_> {
             .next()
             .filter(|_| inode.absent().contains(self.brick))
             .ok_or(Errno::AGAIN)?;
-        self.set.forget_fragment(&gfid, self.brick);
+
         let has_data: bool = matches!(kind(mode), FILE | DIRECTORY);
         self.set.mark_for_new_copy(gfid, &inode, has_data).await?;
         let latest = |counter: usize| {

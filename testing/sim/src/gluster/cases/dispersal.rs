@@ -240,3 +240,12 @@ fn a_name_survives_an_interrupted_rename_over_a_file_that_stale_bricks_have_too(
          on c0>b3 Rename: power b3; c0 Rename c a; mend; c0 Stat c; c0 Stat a",
     );
 }
+
+#[test]
+fn a_held_lock_does_not_take_a_restored_fragment_for_the_one_that_it_has_seen() {
+    check(
+        &dispersed(2, 1),
+        "c0 Write a w0 w1 s; c1 Stat a; on c0>b0 Unlink: kill c0; c0 Unlink a &; c1 Chmod #1
+         on c0>b0 MkNod: kill c0; c0 Stat a; cut b1; c1 Truncate #1; c1 Read #1; mend",
+    );
+}
