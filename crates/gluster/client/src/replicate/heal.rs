@@ -147,7 +147,7 @@ impl Replicate {
     }
 
     /// One brick, for calls with the healer's credentials.
-    fn healer(&self, member: usize) -> HealerClient {
+    pub(super) fn healer(&self, member: usize) -> HealerClient {
         HealerClient::new(&self.transport, self.bricks[member].number)
     }
 

@@ -1,17 +1,21 @@
 //! Writes that a brick has applied only in part, because its disk or a quota ran out.
 
-use gluster_format::fop::{Request, Write};
+use gluster_format::ROOT;
+use gluster_format::dict::{Dict, Value};
+use gluster_format::fop::{Lookup, PrePost, Reply, Request, Write};
+use gluster_format::quota;
 use gluster_format::rpc::Caller;
 
 use super::{Replicate, Replies};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
+use crate::transport::RawReply;
 
 impl Replicate {
     /// Turns the reply of each brick that has written less than `payload` into an error. Such a reply has only the
-    /// count, so the brick is sent the next byte. A full disk refuses it with ENOSPC. A quota refuses it with
-    /// EDQUOT, or admits it because the brick has cached the usage.
+    /// count, so the brick is sent the next byte. A full disk refuses it with ENOSPC, and a quota with
+    /// EDQUOT. Either may admit it, and the cause is then taken to be the quota if the brick has one.
     pub(super) async fn fail_short_writes<'r>(
         &self,
         replies: &mut Replies,
@@ -36,11 +40,21 @@ impl Replicate {
                 Some(connected) => Box::pin(self.call_on(connected, one, caller, byte, next)).await,
                 None => Box::pin(self.call(one, caller, byte, next)).await,
             };
-            // A nearly full disk may admit the byte too. A brick with quota grants no write delegation.
-            let is_buffered: bool =
-                matches!(request(*replica), Request::Write(it) if self.is_confined(&it.gfid));
-            let is_quota: bool = probe.errors().next().map_or(!is_buffered, |errno| errno == Errno::DQUOT);
+            let refusal: Option<Errno> = probe.errors().next();
+            let is_quota: bool = match refusal {
+                Some(errno) => errno == Errno::DQUOT,
+                None => Box::pin(self.has_quota(*replica)).await,
+            };
             *reply = Err(if is_quota { Errno::DQUOT } else { Errno::NOSPC });
         }
+    }
+
+    async fn has_quota(&self, replica: usize) -> bool {
+        let xdata: Dict<'_> = Dict::from_iter([(quota::SIZE.as_bytes(), Value::Uint(1))]);
+        let request: Request<'_> = Request::Lookup(Lookup { gfid: ROOT, xdata, ..Lookup::default() });
+        let root: Result<RawReply, Errno> = self.healer(replica).call(request).await;
+        root.is_ok_and(|root| {
+            root.decode::<Reply<'_, PrePost>>().is_ok_and(|(it, _)| it.xdata.contains(quota::SIZE))
+        })
     }
 }

@@ -66,7 +66,7 @@ impl Replicate {
         self.pinned_files().insert(gfid);
     }
 
-    pub(super) fn is_confined(&self, gfid: &Gfid) -> bool {
+    fn is_confined(&self, gfid: &Gfid) -> bool {
         self.pinned_files().contains(gfid)
     }
 
