@@ -203,3 +203,12 @@ fn a_shard_directory_that_a_power_cut_has_undone_is_restored() {
         }
     }
 }
+
+#[test]
+fn a_healed_size_survives_a_power_cut() {
+    check(
+        &sharded(1, Replication::Three),
+        "c0 Write a w2 s; cut b0; c0 Write a t2; mend; c0 Write a s; on c2>b0 XattrOp #1: power b0; c2 heal b1
+         c1 Write a w0; c1 Stat a",
+    );
+}

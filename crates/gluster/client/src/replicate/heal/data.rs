@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 
 use gluster_format::dict::Dict;
 use gluster_format::fop::{
-    ANONYMOUS_FD, Checksum, FTruncate, Fsync, RChecksum, Read, ReadReply, Reply, Request, Write,
+    ANONYMOUS_FD, Checksum, FTruncate, RChecksum, Read, ReadReply, Reply, Request, Write,
 };
 
 use super::{BrickCopy, HealJob, HealOutcome, blamed};
 use crate::Errno;
 use crate::brick_set::BrickSet;
+use crate::inode::FILE;
 use crate::replicate::{METADATA_START, Replicate, TransactionType};
 
 /// How much copying one data block counts against self-heal's concurrency limit.
@@ -239,14 +240,7 @@ impl Replicate {
     }
 
     async fn flush_sinks(&self, job: &HealJob, plan: &DataHealPlan, copied: &mut CopyResult) {
-        if !self.ensures_durability {
-            return;
-        }
-        let request = |_| Request::Fsync(Fsync { gfid: job.gfid, fd: ANONYMOUS_FD, ..Fsync::default() });
-        let stable = self
-            .call(plan.sinks.difference(copied.failed), &self.healer_caller(), &[], request)
-            .await
-            .succeeded();
+        let stable: BrickSet = self.flush_copies(job, FILE, plan.sinks.difference(copied.failed)).await;
         copied.failed = plan.sinks.difference(stable);
     }
 

@@ -2,12 +2,13 @@
 
 use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
-use gluster_format::fop::{LockKind, Request, XattrOp};
+use gluster_format::fop::{ANONYMOUS_FD, Fsync, LockKind, Request, XattrOp};
 
 use super::direction::{Direction, PendingMatrix};
 use super::{BrickCopy, changelog_value};
 use crate::Errno;
 use crate::brick_set::BrickSet;
+use crate::inode::{DIRECTORY, FILE};
 use crate::replicate::{DIRTY, Loc, Lock, Replicate, TransactionType};
 
 /// One attempt to heal an inode, on the bricks that were connected when it started.
@@ -179,6 +180,19 @@ impl Replicate {
             }
         }
         Ok(())
+    }
+
+    /// Makes the healed copies on `sinks` durable, because nothing marks them once their blame is cleared. Returns those that
+    /// have not failed. Symbolic links and special files cannot be flushed.
+    pub(super) async fn flush_copies(&self, job: &HealJob, kind: u32, sinks: BrickSet) -> BrickSet {
+        if !self.ensures_durability || !matches!(kind, FILE | DIRECTORY) {
+            return sinks;
+        }
+        let request = |_| {
+            let flush: Fsync<'_> = Fsync { gfid: job.gfid, fd: ANONYMOUS_FD, ..Fsync::default() };
+            if kind == FILE { Request::Fsync(flush) } else { Request::FsyncDir(flush) }
+        };
+        self.call(sinks, &self.healer_caller(), &[], request).await.succeeded()
     }
 
     /// Subtracts from the changelogs the counts that were read at the start (upstream's "undo pending").

@@ -38,8 +38,9 @@ impl Replicate {
             // Nothing else would lead a healer back to a half-changed sink.
             self.blame_sinks(job, &mut copies, TransactionType::Metadata, sinks).await?;
         }
-        let failed = self.copy_metadata(job, &copies, source, sinks).await;
-        self.set_times(sinks.difference(failed), job.gfid, &copies[source].attributes).await;
+        let copied: BrickSet = sinks.difference(self.copy_metadata(job, &copies, source, sinks).await);
+        self.set_times(copied, job.gfid, &copies[source].attributes).await;
+        let failed: BrickSet = sinks.difference(self.flush_copies(job, copies[source].kind(), copied).await);
         self.undo_pending(job, &copies, &[TransactionType::Metadata], failed, &Dict::default()).await?;
         if failed.is_empty() { Ok(HealOutcome::DONE) } else { Err(Errno::NOTCONN) }
     }
