@@ -186,7 +186,12 @@ impl Brick {
             if let Some(object) = &existing() {
                 let is_linked = is_new_link(self.relink(object, &gfid, &directory, &request.name))?;
                 if is_linked {
-                    set_name_xattrs(object, &directory, &request.name, &request.xdata)?;
+                    set_name_xattrs(
+                        object,
+                        &directory,
+                        &request.name,
+                        &xdata_for_existing(object, &request.xdata),
+                    )?;
                 }
                 return Ok(is_linked);
             }
@@ -301,6 +306,17 @@ fn set_name_xattrs(object: &Object, directory: &Directory, name: &[u8], xdata: &
         }
     }
     Ok(())
+}
+
+/// The part of a MKNOD's xdata that applies to an existing inode. Another name for a link file must not reset its state,
+/// such as the version and size of a migration's dispersed destination.
+fn xdata_for_existing<'a>(object: &Object, xdata: &Dict<'a>) -> Dict<'a> {
+    let mut kept: Dict<'a> = xdata.clone();
+    if xdata.contains(brick::LINK_TO) {
+        let is_stored = |name: &str| name != brick::LINK_TO && matches!(object.xattr(name), Ok(Some(_)));
+        kept.pairs.retain(|(key, _)| !std::str::from_utf8(key).is_ok_and(is_stored));
+    }
+    kept
 }
 
 fn is_new_link(outcome: Result<()>) -> Result<bool> {

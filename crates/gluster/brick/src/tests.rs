@@ -289,3 +289,19 @@ fn only_a_mount_learns_that_times_are_not_stored() {
     served.identify(&served.client, 1);
     assert_eq!(flags(), BASIC | LACKS_STORED_TIMES);
 }
+
+#[test]
+fn another_name_for_a_link_file_keeps_its_xattrs() {
+    let Some(served) = TestBrick::new("another_name_for_a_link_file", Policy::default()) else { return };
+    for name in ["first", "second"] {
+        let mut xdata = gfid_xdata(&[7; 16]);
+        for key in ["glusterfs-internal-fop", brick::LINK_TO, "trusted.ec.size"] {
+            xdata.push(key.as_bytes(), Value::Binary(name.as_bytes().into()));
+        }
+        let request =
+            MkNod { parent: ROOT, name: name.as_bytes().into(), mode: 0o101_000, xdata, ..MkNod::default() };
+        assert_eq!(served.call(&Request::MkNod(request)), Ok(0));
+    }
+    let stored = |key| served.inode(&[7; 16]).unwrap().xattr(key).unwrap().unwrap();
+    assert_eq!([stored("trusted.ec.size"), stored(brick::LINK_TO)], [&b"first"[..], b"second"]);
+}
