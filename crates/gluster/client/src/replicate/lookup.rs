@@ -253,6 +253,10 @@ impl Replicate {
         if is_split && !answers.failed_with(Errno::NODATA).is_empty() {
             return Err(Errno::IO);
         }
+        if matches!(sources, Err(Errno::NOENT | Errno::STALE)) && !answers.succeeded().is_empty() {
+            // If a power cut has taken the directory from the other bricks, its heal brings the name back.
+            return Err(Errno::NOTCONN);
+        }
         let (sources, mut replies) = (sources?, self.decode_lookups(&answers)?);
         let sources_with_name = bricks_of(&replies).intersection(sources);
         let sources_without_name = answers.absent().intersection(sources);
