@@ -212,6 +212,12 @@ impl<'a> ShardedFile<'a> {
         has_name == Ok(true)
     }
 
+    /// Creates a marker that leads to the shards up to index `last`.
+    pub(super) async fn mark_up_to(&self, last: u64) -> Result<(), Errno> {
+        let end: u64 = (last + 1).saturating_mul(self.hint.block_size).min(super::format::FILE_SIZE_MAX);
+        Box::pin(self.sharding.mark(self.inode, Geometry::new(self.hint.block_size, end))).await
+    }
+
     /// Raises the size to at least `size`.
     pub(super) async fn grow(&self, locked: &mut SizeLock<'_>, size: u64) -> Result<(), Errno> {
         let old: Geometry = locked.base.geometry;
@@ -221,8 +227,7 @@ impl<'a> ShardedFile<'a> {
         let last: u64 = size / old.block_size;
         if last >= old.shards().end && !Box::pin(self.is_named(&locked.base)).await {
             // Nothing else leads to the new shards of a file that is already unlinked.
-            let end: u64 = (last + 1).saturating_mul(old.block_size).min(super::format::FILE_SIZE_MAX);
-            Box::pin(self.sharding.mark(self.inode, Geometry::new(old.block_size, end))).await?;
+            self.mark_up_to(last).await?;
         }
         self.store_size(&mut locked.base, |old| old.max(size)).await
     }

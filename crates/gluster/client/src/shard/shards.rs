@@ -397,7 +397,12 @@ impl ShardedFile<'_> {
     /// Returns `None` if the caller has to look the shard up again.
     async fn create_shard(&self, index: u64) -> Result<Option<Arc<Inode>>, Errno> {
         // This also keeps a file that no longer exists from getting new shards.
-        let mode: u32 = FILE | Volume::permissions(&self.base().await?.inspection.attributes);
+        let base: Iatt = self.base().await?.inspection.attributes;
+        if base.nlink == 0 {
+            // The removal has left no marker if it missed a size that was stored under a lost lock.
+            self.mark_up_to(index).await?;
+        }
+        let mode: u32 = FILE | Volume::permissions(&base);
         let directory: Arc<Inode> = self.sharding.directory(SHARD_DIRECTORY, true).await?.ok_or(Errno::IO)?;
         let name: String = shard_name(self.inode.gfid, index);
         let made = self.volume.mknod(&Caller::default(), &directory, name.as_bytes(), 0, (mode, 0)).await;
