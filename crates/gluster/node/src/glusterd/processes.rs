@@ -114,12 +114,30 @@ impl Processes {
         port: Option<u16>,
         is_shared: bool,
     ) -> io::Result<BrickProcess> {
+        for _ in 0..PORTS_TRIED {
+            let chosen: u16 = port.map_or_else(|| self.free_port(), Ok)?;
+            match self.start_brick_at(volume, brick, implementation, chosen, is_shared) {
+                // Brick ports are also ephemeral ports, so an outgoing connection can take one before the brick does.
+                Err(_) if port.is_none() && TcpListener::bind(self.settings.listen_at(chosen)).is_err() => {}
+                started => return started,
+            }
+        }
+        Err(io::ErrorKind::AddrInUse.into())
+    }
+
+    fn start_brick_at(
+        &self,
+        volume: &str,
+        brick: &Brick,
+        implementation: Implementation,
+        port: u16,
+        is_shared: bool,
+    ) -> io::Result<BrickProcess> {
         let log_path = self.settings.brick_log(brick);
         let pid_file = self.settings.brick_pid(volume, brick);
         for path in [&log_path, &pid_file] {
             fs::create_dir_all(path.parent().unwrap_or(Path::new("/")))?;
         }
-        let port = port.map_or_else(|| self.free_port(), Ok)?;
         let address = self.settings.listen_at(port);
         let log = File::options().create(true).append(true).mode(0o600).open(&log_path)?;
         let mut command = match implementation {
@@ -283,5 +301,8 @@ fn is_listening(address: SocketAddr) -> bool {
     if address.ip().is_unspecified() {
         to.set_ip(std::net::Ipv4Addr::LOCALHOST.into());
     }
-    TcpStream::connect_timeout(&to, Duration::from_secs(1)).is_ok()
+    // A socket that happens to get the probed port as its own connects to itself.
+    TcpStream::connect_timeout(&to, Duration::from_secs(1))
+        .and_then(|probe| probe.local_addr())
+        .is_ok_and(|from| from != to)
 }
