@@ -1,5 +1,6 @@
 //! The relay process, which forwards frames across all impaired links of a lab.
 
+use std::fs::File;
 use std::io::Write;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
@@ -9,7 +10,7 @@ use std::time::{Duration, Instant};
 use control::{Peer, Server};
 use rustix::buffer::spare_capacity;
 use rustix::event::epoll::{self, CreateFlags, EventData, EventFlags};
-use rustix::event::{EventfdFlags, Timespec, eventfd};
+use rustix::event::{EventfdFlags, PollFd, PollFlags, Timespec, eventfd, poll};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 use super::delay_queue::DelayQueue;
@@ -37,40 +38,59 @@ pub fn run(lab: &Lab) -> Result<()> {
     let line = started.as_ref().map_or_else(|error| error.to_string().replace('\n', "; "), |_| "up".into());
     // The caller may have been interrupted.
     let _ = writeln!(std::io::stdout(), "{line}");
-    if let Ok(null) = std::fs::File::options().write(true).open("/dev/null") {
+    if let Ok(null) = File::options().write(true).open("/dev/null") {
         let _ = rustix::stdio::dup2_stdout(&null);
     }
-    let (server, waker, orders) = started?;
-    let handler = |_: Peer, configs: Vec<LinkConfig>| -> Reply {
-        let (reply, answered) = mpsc::channel();
-        let gone = |_| "the relay thread has exited".to_owned();
-        orders.send((configs, reply)).map_err(|_| "the relay thread has exited".to_owned())?;
-        rustix::io::write(&waker, &1_u64.to_ne_bytes()).map_err(|error| error.to_string())?;
-        answered.recv().map_err(gone)?
-    };
-    server.serve(handler).context(|| "serve the link relay's socket".into())
+    let (server, relay): (Server, RelayThread) = started?;
+    server
+        .serve(|_: Peer, configs: Vec<LinkConfig>| relay.configure(configs))
+        .context(|| "serve the link relay's socket".into())
 }
 
-fn start(lab: &Lab) -> Result<(Server, OwnedFd, Sender<Reconfiguration>)> {
+fn start(lab: &Lab) -> Result<(Server, RelayThread)> {
     let server =
         Server::bind(&lab.run_dir().join(super::SOCKET)).map_err(|e| Error::refused(e.to_string()))?;
-    let waker =
-        eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK).context(|| "make an eventfd".into())?;
-    let woken = waker.try_clone().context(|| "duplicate an eventfd".into())?;
-    let (sender, receiver) = mpsc::channel();
     let fabric = Path::new(NETNS_ROOT).join(lab.fabric());
-    let namespace = std::fs::File::open(&fabric).context(|| format!("open {}", fabric.display()))?;
-    std::thread::Builder::new()
-        .name("relay".into())
-        .spawn(move || {
-            let entered = move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network));
-            let ended = entered.map_err(Into::into).and_then(|()| Relay::new(woken, receiver)?.run());
-            // Exit, so that the control socket does not outlive the forwarding thread.
-            eprintln!("lockstep lab wires: {ended:?}");
-            std::process::exit(1);
-        })
-        .context(|| "start a thread".into())?;
-    Ok((server, waker, sender))
+    let namespace = File::open(&fabric).context(|| format!("open {}", fabric.display()))?;
+    Ok((server, RelayThread::start(Some(namespace))?))
+}
+
+/// The thread that forwards frames. It runs as long as the process, and ends the process if it fails.
+pub struct RelayThread {
+    waker: OwnedFd,
+    orders: Sender<Reconfiguration>,
+}
+
+impl RelayThread {
+    /// Starts the thread without links, in the given network namespace or else the caller's.
+    pub fn start(namespace: Option<File>) -> Result<Self> {
+        let waker = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)
+            .context(|| "make an eventfd".into())?;
+        let woken = waker.try_clone().context(|| "duplicate an eventfd".into())?;
+        let (orders, receiver) = mpsc::channel();
+        std::thread::Builder::new()
+            .name("relay".into())
+            .spawn(move || {
+                let enter =
+                    |it: File| move_into_link_name_space(it.as_fd(), Some(LinkNameSpaceType::Network));
+                let entered = namespace.map_or(Ok(()), enter);
+                let ended = entered.map_err(Into::into).and_then(|()| Relay::new(woken, receiver)?.run());
+                // Exit, so that the control socket does not outlive the forwarding thread.
+                eprintln!("lockstep lab wires: {ended:?}");
+                std::process::exit(1);
+            })
+            .context(|| "start a thread".into())?;
+        Ok(Self { waker, orders })
+    }
+
+    /// Replaces all links.
+    pub fn configure(&self, configs: Vec<LinkConfig>) -> Reply {
+        const GONE: &str = "the relay thread has exited";
+        let (reply, answered) = mpsc::channel::<Reply>();
+        self.orders.send((configs, reply)).map_err(|_| GONE)?;
+        rustix::io::write(&self.waker, &1_u64.to_ne_bytes()).map_err(|error| error.to_string())?;
+        answered.recv().map_err(|_| GONE)?
+    }
 }
 
 /// An impaired link: a frame received on one end is queued and then sent on the other.
@@ -126,7 +146,11 @@ impl Relay {
         loop {
             events.clear();
             let timeout = self.time_left();
-            match epoll::wait(&self.epoll, spare_capacity(&mut events), timeout.as_ref()) {
+            // epoll_wait(2) would round the timeout up to whole milliseconds.
+            let waited = poll(&mut [PollFd::new(&self.epoll, PollFlags::IN)], timeout.as_ref());
+            match waited.and_then(|_| {
+                epoll::wait(&self.epoll, spare_capacity(&mut events), Some(&Timespec::default()))
+            }) {
                 Err(rustix::io::Errno::INTR) => {}
                 ready => drop(ready?),
             }
