@@ -118,7 +118,7 @@ enum Command {
     },
     /// Benchmark Lockstep against comparable software on this machine
     Bench {
-        /// Benchmark: drbd, uml, lab, cluster, scheduler, gfs2, gfs2-shared, gluster, gluster-servers, gluster-memory
+        /// Benchmark: drbd, uml, lab, cluster, scheduler, gfs2, gfs2-shared, gluster, gluster-servers, gluster-memory, gluster-scale
         name: String,
         /// Also write the results to this file
         #[arg(long, value_name = "FILE")]

@@ -175,6 +175,7 @@ pub const NEEDS: &[Need] = &[
             "moosefs-master",
             "moosefs-chunkserver",
             "moosefs-client",
+            "python3",
         ],
         includes: &["lab", "interop-drbd", "interop-cluster", "gluster"],
         crates: &[],

@@ -3,14 +3,17 @@
 //! - `bench gluster` compares a local disk, an in-memory FUSE file system, upstream GlusterFS and Lockstep.
 //! - `bench gluster-servers` compares both servers under the upstream client.
 //! - `bench gluster-memory` measures Lockstep's mount with a million files.
+//! - `bench gluster-scale` measures Lockstep with more servers, clients and files.
 //!
 //! Each deployment is fresh, and by default has the tutorial's shape: four servers, replica 2. Deployments of the same
 //! implementation differ by 50 % or more, so every round has one of each. Disks are in memory and links are
 //! unlimited unless `--limit-mbit` is given, so the results reflect CPU cost.
 
+mod delay;
 mod deployment;
 mod layout;
 mod moosefs;
+mod scale;
 mod steps;
 mod two_clients;
 
@@ -24,6 +27,7 @@ use crate::Effort;
 use crate::comparison::Comparison;
 use crate::figure::{Figure, Goal};
 use crate::report::Report;
+use delay::Delay;
 use deployment::{Contender, Deployment, seconds};
 use layout::Layout;
 use steps::{Goals, Measure, STEPS};
@@ -31,6 +35,9 @@ use steps::{Goals, Measure, STEPS};
 /// The memory use in MiB that an idle brick process should not exceed in the benchmark.
 const BRICK_MIB: f64 = 40.0;
 const MOUNT_MIB: f64 = 256.0;
+
+/// The servers' disks have too few inodes for large runs.
+const BRICKS_IN_MEMORY: &str = "mount -t tmpfs -o nr_inodes=0 bricks /srv";
 
 const ORIGINAL: Contender =
     Contender::Volume { servers: Implementation::GlusterFs, client: Implementation::GlusterFs };
@@ -68,18 +75,26 @@ pub fn whole(effort: Effort, selection: &Selection) -> anyhow::Result<Report> {
 }
 
 /// Benchmarks everyday programs on two clients. The servers' disks are files in the temporary directory.
-pub fn with_two_clients(effort: Effort, selection: &Selection) -> anyhow::Result<Report> {
+pub fn with_two_clients(
+    effort: Effort,
+    selection: &Selection,
+    delay_us: Option<u32>,
+) -> anyhow::Result<Report> {
     let segment: Segment = Segment::enter()?;
     selection.gluster.iter().try_for_each(|packages| version::replace(&segment, packages))?;
-    two_clients::run(effort)
+    two_clients::run(effort, delay_us.map(Delay::new).transpose()?.as_ref())
+}
+
+pub fn at_scale(effort: Effort) -> anyhow::Result<Report> {
+    let _segment: Segment = enter()?;
+    scale::run(effort)
 }
 
 /// Measures the memory of Lockstep's mount while it creates and then lists a million empty files.
 pub fn memory(effort: Effort) -> anyhow::Result<Report> {
     const PARTS: usize = 10;
     let _segment = enter()?;
-    let deployment =
-        Deployment::start(OURS, Layout::Replicated, "mount -t tmpfs -o nr_inodes=0 bricks /srv")?;
+    let deployment = Deployment::start(OURS, Layout::Replicated, BRICKS_IN_MEMORY)?;
     let thousands = if effort.rounds > 1 { 100 } else { 1 };
     let resident =
         |what| anyhow::Ok(Figure::once(what, deployment.client_mib()?, "MiB", Some(Goal::AtMost(MOUNT_MIB))));

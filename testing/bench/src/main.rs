@@ -66,11 +66,16 @@ enum Benchmark {
         /// Run tar, git and others on two clients instead, with bricks on disk, beside GlusterFS and MooseFS
         #[arg(long, conflicts_with = "volumes")]
         two_clients: bool,
+        /// With --two-clients: add this many microseconds to a round trip between the clients and the servers
+        #[arg(long, value_name = "NUMBER", requires = "two_clients")]
+        delay_us: Option<u32>,
     },
     /// Compare the GlusterFS servers with upstream's, under the upstream client
     GlusterServers(gluster::Selection),
     /// Measure the GlusterFS mount's memory with a million files
     GlusterMemory,
+    /// Measure how GlusterFS operations scale with servers, clients and the size of a directory
+    GlusterScale,
     /// Measure server boot time, and compare the lab's store with plain loop devices
     Lab,
     /// Compare GFS2 with fuse2fs, ext4 and FUSE's overhead
@@ -114,14 +119,15 @@ fn main() -> ExitCode {
     let (name, run): (&str, &dyn Fn(Effort) -> anyhow::Result<Report>) = match &cli.what {
         Benchmark::Drbd => ("drbd", &drbd::run),
         Benchmark::Uml => ("uml", &uml::run),
-        Benchmark::Gluster { selection, two_clients: true } => {
-            ("gluster", &|effort| gluster::with_two_clients(effort, selection))
+        Benchmark::Gluster { selection, two_clients: true, delay_us } => {
+            ("gluster", &|effort| gluster::with_two_clients(effort, selection, *delay_us))
         }
         Benchmark::Gluster { selection, .. } => ("gluster", &|effort| gluster::whole(effort, selection)),
         Benchmark::GlusterServers(selection) => {
             ("gluster-servers", &|effort| gluster::servers(effort, selection))
         }
         Benchmark::GlusterMemory => ("gluster-memory", &gluster::memory),
+        Benchmark::GlusterScale => ("gluster-scale", &gluster::at_scale),
         Benchmark::Lab => ("lab", &store::run),
         Benchmark::Gfs2 => ("gfs2", &gfs2::run),
         Benchmark::Gfs2Shared => ("gfs2-shared", &gfs2_shared::run),

@@ -38,7 +38,7 @@ pub enum Contender {
 pub struct Deployment {
     pool: Pool,
     contender: Contender,
-    layout: Layout,
+    server_count: usize,
     /// The files that the volume's options name.
     _files: TempDir,
 }
@@ -47,10 +47,20 @@ impl Deployment {
     /// Sets up and mounts one of the file systems that the GlusterFS benchmark compares. `at_servers` is a
     /// script that runs on each server before its brick is created below /srv.
     pub fn start(contender: Contender, layout: Layout, at_servers: &str) -> anyhow::Result<Self> {
+        Self::start_on(layout.servers(), contender, layout, at_servers)
+    }
+
+    /// Like [`Self::start`], with another number of servers.
+    pub fn start_on(
+        server_count: usize,
+        contender: Contender,
+        layout: Layout,
+        at_servers: &str,
+    ) -> anyhow::Result<Self> {
         let local = |mount: &str| {
             let pool = Pool::start(&[])?;
             pool.run_at_client(&format!("set -e; mkdir /mnt/webData; {mount}"))?;
-            Ok(Self { pool, contender, layout, _files: tempfile::tempdir()? })
+            Ok(Self { pool, contender, server_count, _files: tempfile::tempdir()? })
         };
         let (servers, client) = match contender {
             Contender::Disk => {
@@ -66,10 +76,10 @@ impl Deployment {
             }
             Contender::Volume { servers, client } => (servers, client),
         };
-        let pool = Pool::joined(&vec![servers; layout.servers()])?;
-        (0..layout.servers()).try_for_each(|server| pool.run(server, at_servers).map(drop))?;
+        let pool = Pool::joined(&vec![servers; server_count])?;
+        (0..server_count).try_for_each(|server| pool.run(server, at_servers).map(drop))?;
         let bricks: Vec<String> =
-            (0..layout.servers()).map(|server| format!("gluster-{server:02}-servers:/srv/brick")).collect();
+            (0..server_count).map(|server| format!("gluster-{server:02}-servers:/srv/brick")).collect();
         pool.run(
             0,
             &format!(
@@ -84,7 +94,7 @@ impl Deployment {
         }
         pool.run(0, "gluster volume start webData")?;
         pool.mount("webData", client)?;
-        Ok(Self { pool, contender, layout, _files: files })
+        Ok(Self { pool, contender, server_count, _files: files })
     }
 
     /// Runs the GlusterFS benchmark's workloads and returns one result for each. For a GlusterFS volume,
@@ -188,7 +198,7 @@ impl Deployment {
 
     /// Returns the average resident memory of a brick.
     pub fn resident_mib(&self) -> anyhow::Result<f64> {
-        Ok(self.sum(RESIDENT_KIB)? / 1024.0 / self.layout.servers() as f64)
+        Ok(self.sum(RESIDENT_KIB)? / 1024.0 / self.server_count as f64)
     }
 
     /// Returns the resident memory of the mount's processes.
@@ -199,9 +209,7 @@ impl Deployment {
     /// Runs the shell command `command` for each brick process of the benchmarked volume, and sums the
     /// numbers that it prints.
     fn sum(&self, command: &str) -> anyhow::Result<f64> {
-        (0..self.layout.servers())
-            .map(|server| total(&self.pool.run(server, &for_each(BRICKS, command))?))
-            .sum()
+        (0..self.server_count).map(|server| total(&self.pool.run(server, &for_each(BRICKS, command))?)).sum()
     }
 
     fn sum_at_client(&self, command: &str) -> anyhow::Result<f64> {

@@ -5,6 +5,7 @@
 use anyhow::Context;
 use interop::suites::gluster_servers::Pool;
 
+use super::delay::Delay;
 use super::deployment::{Contender, Deployment, seconds};
 use super::layout::Layout;
 use super::{ORIGINAL, OURS, moosefs};
@@ -65,7 +66,7 @@ const WORKLOADS: [(&str, Work); 11] = [
     ("4 KiB direct random read, depth 16", Work::Fio(READ_16)),
 ];
 
-pub fn run(effort: Effort) -> anyhow::Result<Report> {
+pub fn run(effort: Effort, delay: Option<&Delay>) -> anyhow::Result<Report> {
     let row = |(what, work): &(&str, Work)| {
         let is_rate: bool = matches!(work, Work::Fio(_));
         let entrants: Vec<(&str, Vec<f64>)> = SYSTEMS.map(|(name, _)| (name, Vec::new())).into();
@@ -82,7 +83,7 @@ pub fn run(effort: Effort) -> anyhow::Result<Report> {
         // Each round starts with another system.
         for system in (round..round + SYSTEMS.len()).map(|turn| turn % SYSTEMS.len()) {
             let (name, contender): (&str, Option<Contender>) = SYSTEMS[system];
-            let values: Vec<f64> = deploy_and_measure(contender, effort).context(name)?;
+            let values: Vec<f64> = deploy_and_measure(contender, effort, delay).context(name)?;
             eprintln!("round {} {name}: {values:.0?}", round + 1);
             races.iter_mut().zip(values).for_each(|(race, value)| race.entrants[system].1.push(value));
         }
@@ -99,17 +100,24 @@ pub fn run(effort: Effort) -> anyhow::Result<Report> {
     Ok(Report { figures: MEAN_GOALS.map(mean).into(), races, ..Report::new(effort.seconds) })
 }
 
-fn deploy_and_measure(contender: Option<Contender>, effort: Effort) -> anyhow::Result<Vec<f64>> {
+fn deploy_and_measure(
+    contender: Option<Contender>,
+    effort: Effort,
+    delay: Option<&Delay>,
+) -> anyhow::Result<Vec<f64>> {
     let Some(contender @ Contender::Volume { client, .. }) = contender else {
-        return measure(&moosefs::deploy(Layout::Replicated.servers(), &[FIRST, SECOND])?, effort);
+        return measure(&moosefs::deploy(Layout::Replicated.servers(), &[FIRST, SECOND])?, effort, delay);
     };
     let deployment: Deployment = Deployment::start(contender, Layout::Replicated, "")?;
     deployment.pool().mount_at("webData", SECOND, client)?;
-    measure(deployment.pool(), effort)
+    measure(deployment.pool(), effort, delay)
 }
 
-fn measure(pool: &Pool, effort: Effort) -> anyhow::Result<Vec<f64>> {
+fn measure(pool: &Pool, effort: Effort, delay: Option<&Delay>) -> anyhow::Result<Vec<f64>> {
     effort.limit_mbit.map_or(Ok(()), |mbit| pool.limit_client(mbit))?;
+    if let Some(delay) = delay {
+        eprintln!("a round trip takes {} ms", delay.apply(pool)?);
+    }
     pool.run_at_client(PREPARE)?;
     let one = |work: &Work| match work {
         Work::Script(script) => Ok(1000.0 * seconds(pool, &format!("set -e; second={SECOND}; {script}"))?),

@@ -151,6 +151,20 @@ impl Pool {
         self.run_at_client(&limit("eth2")).map(drop)
     }
 
+    /// Takes the client off its bridge. Returns the two interfaces between which the caller must relay frames: the one that
+    /// faces the client, and the one that faces the bridge.
+    pub fn open_client_link(&self) -> anyhow::Result<[String; 2]> {
+        let [port, end, on_bridge]: [String; 3] = ["eth2", "end", "br"].map(|card| self.port("web0", card));
+        for change in [
+            format!("add {end} up type veth peer name {on_bridge}"),
+            format!("set {port} nomaster"),
+            format!("set {on_bridge} master p{}-clients up", self.number),
+        ] {
+            output(&mut words(&format!("ip link {change}")))?;
+        }
+        Ok([port, end])
+    }
+
     /// Runs a shell command on a server, where `gluster` is of the same implementation as `glusterd`.
     pub fn finish(&self, server: usize, line: &str) -> anyhow::Result<Finished> {
         self.finish_within(server, line, SHELL_TIME_MAX)
@@ -173,7 +187,11 @@ impl Pool {
 
     /// Runs a shell command on the client and returns its standard output. A nonzero status is an error.
     pub fn run_at_client(&self, line: &str) -> anyhow::Result<String> {
-        run(&self.client, line).context("web0")
+        self.run_at_client_within(line, SHELL_TIME_MAX)
+    }
+
+    pub fn run_at_client_within(&self, line: &str, limit: Duration) -> anyhow::Result<String> {
+        run_within(&self.client, line, limit).context("web0")
     }
 
     /// Mounts a volume at /mnt/VOLUME on the client, with the given implementation.
@@ -251,7 +269,11 @@ fn name(server: usize) -> String {
 }
 
 fn run(container: &Container, line: &str) -> anyhow::Result<String> {
-    let Finished { status, stdout, stderr } = container.finish(line, SHELL_TIME_MAX, &[])?;
+    run_within(container, line, SHELL_TIME_MAX)
+}
+
+fn run_within(container: &Container, line: &str, limit: Duration) -> anyhow::Result<String> {
+    let Finished { status, stdout, stderr } = container.finish(line, limit, &[])?;
     ensure!(status == Some(0), "status {status:?} of: {line}\n{stdout}{stderr}");
     Ok(stdout)
 }
