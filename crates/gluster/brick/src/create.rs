@@ -26,7 +26,7 @@ use crate::{Brick, Call};
 pub const PREOP_KEY: &str = "glusterfs.preop.parent.key";
 
 /// The open(2) flags that apply to the open file. All others affect only its creation.
-const OPEN_FILE_FLAGS: OFlags = OFlags::APPEND
+pub const OPEN_FILE_FLAGS: OFlags = OFlags::APPEND
     .union(OFlags::DIRECT)
     .union(OFlags::DSYNC)
     .union(OFlags::SYNC)
@@ -34,9 +34,9 @@ const OPEN_FILE_FLAGS: OFlags = OFlags::APPEND
     .union(OFlags::NONBLOCK);
 
 /// A file that CREATE has opened, with its gfid.
-struct OpenedFile {
-    fd: Fd,
-    gfid: Gfid,
+pub struct OpenedFile {
+    pub fd: Fd,
+    pub gfid: Gfid,
 }
 
 impl Brick {
@@ -70,7 +70,18 @@ impl Brick {
                 None => self.open_existing(call, &directory, request, flags)?,
             }
         };
-        let OpenedFile { fd, gfid } = opened;
+        self.register_opened(call, request, &directory, parent_pre, opened)
+    }
+
+    /// Updates the times after a CREATE, and gives the client its descriptor.
+    pub(crate) fn register_opened(
+        &self,
+        call: &Call<'_>,
+        request: &Create<'_>,
+        directory: &Directory,
+        parent_pre: gluster_format::iatt::Iatt,
+        OpenedFile { fd, gfid }: OpenedFile,
+    ) -> Outcome<Created> {
         let attributes = self.touch(call, &Object::Open(Arc::clone(&fd)), gfid, TimeScope::Inode)?;
         let parent_post = self.touch(call, &directory.object(), directory.gfid, TimeScope::Parent)?;
         self.invalidate_others(call.client.id, directory.gfid, UP_TIMES, &parent_post, &[]);
@@ -110,22 +121,28 @@ impl Brick {
         xdata: &Dict<'_>,
         name: &[u8],
     ) -> Result<Option<Fd>> {
-        let fd = {
-            let _credentials = CredentialsGuard::assume(call.caller);
-            let flags = flags | OFlags::TMPFILE | OFlags::RDWR;
-            directory.fd.open(b".", flags, mode)?
-        };
+        let fd: Fd = unnamed_file(call, directory, flags, mode)?;
         let object = Object::Open(Arc::clone(&fd));
         self.init_xattrs(call, &object, directory, name, gfid, xdata)?;
+        Ok(self.publish(&object, &gfid, directory, name)?.then_some(fd))
+    }
+
+    /// Gives an unnamed file its handle and its name. Returns false if the name exists, and fails with EEXIST if the
+    /// handle does.
+    pub(crate) fn publish(
+        &self,
+        object: &Object,
+        gfid: &Gfid,
+        directory: &Directory,
+        name: &[u8],
+    ) -> Result<bool> {
         let file = object.pin()?;
-        self.tree.add_file(&gfid, &file)?;
-        match file.link(&directory.fd, name) {
-            Ok(()) => Ok(Some(fd)),
-            Err(error) => {
-                self.tree.remove(&gfid)?;
-                if error == Errno::EXIST { Ok(None) } else { Err(error) }
-            }
+        self.tree.add_file(gfid, &file)?;
+        let linked: Result<()> = file.link(&directory.fd, name);
+        if linked.is_err() {
+            self.tree.remove(gfid)?;
         }
+        is_new_link(linked)
     }
 
     /// Sets a new inode's xattrs: times, gfid2path, those that the client sent, and the gfid.
@@ -274,7 +291,7 @@ impl Brick {
         })
     }
 
-    fn create_reply(
+    pub(crate) fn create_reply(
         &self,
         call: &Call<'_>,
         directory: &Directory,
@@ -290,8 +307,13 @@ impl Brick {
     }
 }
 
+pub fn unnamed_file(call: &Call<'_>, directory: &Directory, flags: OFlags, mode: Mode) -> Result<Fd> {
+    let _credentials = CredentialsGuard::assume(call.caller);
+    directory.fd.open(b".", flags | OFlags::TMPFILE | OFlags::RDWR, mode)
+}
+
 /// Sets the gfid2path xattr for a new name, and the xattrs that the client sent in xdata.
-fn set_name_xattrs(object: &Object, directory: &Directory, name: &[u8], xdata: &Dict<'_>) -> Result<()> {
+pub fn set_name_xattrs(object: &Object, directory: &Directory, name: &[u8], xdata: &Dict<'_>) -> Result<()> {
     if !FileType::from_raw_mode(object.stat()?.st_mode).is_dir() {
         let (key, value) = brick::gfid2path(&directory.gfid, name);
         object.set_xattr(&key, &value, XattrFlags::empty())?;

@@ -1,11 +1,11 @@
 //! Dispatches each request to its handler and encodes the reply.
 
-use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{
     FGetXattr, INTERRUPT_LOCK, Lk, LockCommand, LockRange, ReadReply, Request, Values,
 };
 use gluster_format::xdr::Xdr;
+use gluster_format::{Gfid, write_delegation};
 use rustix::io::Errno;
 
 use crate::admission::error_response;
@@ -56,7 +56,10 @@ impl Brick {
                     self.copy_into_trash(trash, call, request);
                 }
                 let arbitrated = if policy.is_arbiter { self.serve_as_arbiter(call, request) } else { None };
-                let dispatch = || self.dispatch(call, xid, request, payload);
+                let dispatch = || {
+                    self.serve_deferred(call, request)
+                        .unwrap_or_else(|| self.dispatch(call, xid, request, payload))
+                };
                 arbitrated.unwrap_or_else(|| self.with_accounting(request, dispatch))
             }
         };
@@ -168,6 +171,9 @@ impl Brick {
             }
             Request::Lk(r) => self.posix_lock(call, xid, r),
             Request::CopyFileRange(r) => encode_reply(self.copy_file_range(call, r)).into(),
+            Request::Lease(r) if r.xdata.contains(write_delegation::KEY) => {
+                encode_reply(self.delegate_directory(call, r.gfid)).into()
+            }
             // Clients send these only with translators that this brick does not implement.
             Request::Ipc(_)
             | Request::Lease(_)

@@ -3,7 +3,7 @@
 //! Invariants:
 //! - An inode is changed only while no other client holds a lease on it, and locked only while it is not
 //!   delegated to another client.
-//! - A file is read only while no other client has a write delegation for it.
+//! - An inode is read only while no other client has a write delegation for it.
 //! - A lease is granted before the brick reads anything that the client may cache under it.
 //! - No application sees a holder's change of names or attributes while that holder's kernel may still show
 //!   the old state.
@@ -12,6 +12,7 @@ mod compound;
 mod statement;
 mod table;
 mod write_delegations;
+mod writing_mounts;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -44,6 +45,7 @@ pub struct Leases {
     /// An AFR changelog update that a client had postponed, assuming success, has failed. The brick then
     /// grants no more lock delegations, so clients wait for the replies to their updates.
     has_failed: AtomicBool,
+    writing_mounts: writing_mounts::WritingMounts,
 }
 
 impl Leases {
@@ -81,18 +83,25 @@ impl Incoming<'_> {
             xid,
             call: Deferred::new(call.caller, request, payload),
             is_compound,
+            survey: None,
         }
     }
 
     /// Recalls the conflicting leases and suspends the request until they are returned. Returns `None` if no
     /// lease conflicts.
     fn wait_for_recalls(&self, table: &mut LeaseTable, inodes: &[Gfid], effect: Effect) -> Option<Response> {
-        let &Self { call, request, .. } = self;
+        let call: &Call<'_> = self.call;
         let conflicting: Vec<_> =
             inodes.iter().filter(|gfid| table.recall(call.client.id, **gfid, effect)).collect();
-        let gfid = **conflicting.first()?;
-        let is_parked = table.park(gfid, self.parked());
-        Some(if is_parked { Response::default() } else { error_response(request, Errno::NOMEM) })
+        Some(self.park(table, **conflicting.first()?))
+    }
+
+    fn park(&self, table: &mut LeaseTable, gfid: Gfid) -> Response {
+        if table.park(gfid, self.parked()) {
+            Response::default()
+        } else {
+            error_response(self.request, Errno::NOMEM)
+        }
     }
 }
 
@@ -254,11 +263,14 @@ impl Brick {
         serve: impl Fn(&Incoming<'_>) -> (Response, Statement<'static>),
     ) -> Vec<PendingReply> {
         let mut unblocked = Vec::new();
-        for ParkedCall { client, xid, call, is_compound } in parked {
+        for ParkedCall { client, xid, call, is_compound, survey } in parked {
             let (caller, request, payload) = call.unpack().expect("the brick encoded this call itself");
             let call = &Call { caller: &caller, client: &client };
-            let (mut answer, statement) =
-                serve(&Incoming { call, xid, request: &request, payload, is_compound });
+            let incoming: &Incoming<'_> = &Incoming { call, xid, request: &request, payload, is_compound };
+            let (mut answer, mut statement) = serve(incoming);
+            if let Some((survey, waits)) = survey {
+                answer.reply = answer.reply.filter(|_| self.survey(incoming, &survey, waits, &mut statement));
+            }
             self.leases.table().defer_upcalls(answer.upcalls);
             unblocked.append(&mut answer.unblocked);
             if client.is_disconnected() {

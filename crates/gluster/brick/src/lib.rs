@@ -18,6 +18,7 @@ mod create_echo;
 mod credentials;
 mod data_ops;
 mod debugging;
+mod deferral;
 pub mod disk;
 mod dispatch;
 mod entry_ops;

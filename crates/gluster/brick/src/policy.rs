@@ -134,6 +134,14 @@ impl Policy {
             && !self.is_thin_arbiter
     }
 
+    /// Whether a mount can predict the result of an entry operation.
+    pub(crate) fn allows_deferral(&self) -> bool {
+        self.allows_leases()
+            && self.stores_times
+            && !(self.quota.is_enforced || self.is_read_only || self.is_worm)
+            && [self.file_modes, self.directory_modes] == [Modes::default(); 2]
+    }
+
     /// Whether the brick keeps usage or `trusted.pgfid` xattrs.
     pub(crate) const fn is_accounting(&self) -> bool {
         self.quota.is_accounted || self.counts_parents
@@ -176,9 +184,10 @@ impl Brick {
                 SetupError::System("cannot create or rename the trash directory", path, errno)
             })?;
         }
-        let allows_leases: bool = policy.allows_leases();
+        let recalls: bool =
+            !policy.allows_leases() || self.policy().allows_deferral() && !policy.allows_deferral();
         *self.policy.0.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(policy);
-        if !allows_leases {
+        if recalls {
             self.leases.recall_all();
         }
         self.check_reserve();

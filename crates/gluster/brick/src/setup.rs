@@ -130,6 +130,7 @@ impl Brick {
             debugging: Debugging::default(),
         };
         brick.set_policy(policy)?;
+        brick.await_writing_mounts();
         Ok(brick)
     }
 

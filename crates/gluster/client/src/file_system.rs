@@ -1,25 +1,28 @@
 //! The top of the client's stack of layers: what a mount calls.
 
 mod buffering;
+mod entries;
 
 use std::ops::Deref;
 use std::sync::Arc;
 
 use gluster_format::ROOT;
-use gluster_format::brick::ANONYMOUS_INODE_DIR_PREFIX;
+
 use gluster_format::fop::LockRange;
 use gluster_format::iatt::Iatt;
 use gluster_format::lease::SHARD_XATTR_PREFIX;
 use gluster_format::rpc::Caller;
 
+use crate::deferral::{ALL, Deferral};
 use crate::quick_read::QuickRead;
 use crate::shard::{SHARD_DIRECTORY, ShardedFile, Sharding};
 use crate::volume::DataTarget;
-use crate::write_behind::{BufferStore, Exclusion, WriteBehind};
+use crate::write_behind::{BufferStore, WriteBehind};
 use crate::{
     Allocation, DirEntry, DirStream, Errno, Graph, Handle, Inode, ReadBytes, SetAttributes, Spawner,
     TranslatorState, Volume,
 };
+use buffering::Exclusion;
 
 /// Setting this xattr on a directory removes it with everything below it.
 const REMOVE_TREE: &[u8] = b"glusterfs.dht.nuke";
@@ -34,6 +37,7 @@ pub struct FileSystem {
     volume: Arc<Volume>,
     sharding: Option<Arc<Sharding>>,
     write_behind: Arc<WriteBehind>,
+    deferral: Arc<Deferral>,
     quick_read: Option<QuickRead>,
 }
 
@@ -42,6 +46,8 @@ pub struct FileSystem {
 pub struct Resources {
     pub spawner: Spawner,
     pub buffers: Arc<dyn BufferStore>,
+    /// The number of changes of names in a row after which a thread's further ones are deferred, if any are.
+    pub defers_after: Option<u32>,
 }
 
 impl Deref for FileSystem {
@@ -55,7 +61,8 @@ impl Deref for FileSystem {
 // The sharding layer's futures are boxed, so that they do not enlarge those of an unsharded volume.
 impl FileSystem {
     /// Puts the layers that `graph` has above DHT on top of `volume`, which was built from the same graph.
-    pub fn new(graph: &Graph, volume: Arc<Volume>, Resources { spawner, buffers }: &Resources) -> Self {
+    pub fn new(graph: &Graph, volume: Arc<Volume>, resources: &Resources) -> Self {
+        let Resources { spawner, buffers, .. } = resources;
         let sharding = graph
             .shard
             .clone()
@@ -67,7 +74,8 @@ impl FileSystem {
             WriteBehind::new(Arc::clone(&volume), writes_behind, Arc::clone(buffers), spawner.clone());
         let quick_read: Option<QuickRead> = (graph.prefetches_files && !graph.is_sharded())
             .then(|| QuickRead::new(Arc::clone(&volume), spawner.clone()));
-        Self { volume, sharding, write_behind, quick_read }
+        let deferral: Arc<Deferral> = Deferral::new(Arc::clone(&volume), writes_behind, resources);
+        Self { volume, sharding, write_behind, deferral, quick_read }
     }
 
     /// The sharding layer's section of a statedump.
@@ -100,91 +108,6 @@ impl FileSystem {
         }
     }
 
-    /// Resolves `name` in `parent`. On a sharded volume `/.shard` fails with EPERM.
-    ///
-    /// # Errors
-    /// Those of [`Volume::lookup`].
-    pub async fn lookup(
-        &self,
-        caller: &Caller<'_>,
-        parent: &Inode,
-        name: &[u8],
-    ) -> Result<(Arc<Inode>, Iatt), Errno> {
-        // Self-heal keeps files there whose own directories would have denied access.
-        if parent.gfid == gluster_format::ROOT && name.starts_with(ANONYMOUS_INODE_DIR_PREFIX.as_bytes()) {
-            return Err(Errno::PERM);
-        }
-        match &self.sharding {
-            Some(sharding) => Box::pin(sharding.lookup(caller, parent, name)).await,
-            None => self.lookup_drained(caller, parent, name).await,
-        }
-    }
-
-    /// Creates and opens a regular file. Without `O_EXCL`, opens an existing one.
-    ///
-    /// # Errors
-    /// Those of [`Volume::create`].
-    pub async fn create(
-        &self,
-        caller: &Caller<'_>,
-        parent: &Inode,
-        name: &[u8],
-        flags: u32,
-        mode: (u32, u32),
-    ) -> Result<(Arc<Handle>, Iatt), Errno> {
-        match &self.sharding {
-            Some(sharding) => Box::pin(sharding.create(caller, (parent, name), flags, mode)).await,
-            None => self.volume.create(caller, parent, name, flags, mode).await,
-        }
-    }
-
-    /// Creates a FIFO, socket, device or regular file without opening it.
-    ///
-    /// # Errors
-    /// Those of [`Volume::mknod`].
-    pub async fn mknod(
-        &self,
-        caller: &Caller<'_>,
-        parent: &Inode,
-        name: &[u8],
-        dev: u64,
-        mode: (u32, u32),
-    ) -> Result<(Arc<Inode>, Iatt), Errno> {
-        match &self.sharding {
-            Some(sharding) => Box::pin(sharding.mknod(caller, (parent, name), dev, mode)).await,
-            None => self.volume.mknod(caller, parent, name, dev, mode).await,
-        }
-    }
-
-    /// Removes the name of a non-directory. Shards are deleted in the background.
-    ///
-    /// # Errors
-    /// Those of [`Volume::unlink`].
-    pub async fn unlink(&self, caller: &Caller<'_>, parent: &Inode, name: &[u8]) -> Result<(), Errno> {
-        self.drain_named(caller, &[(parent, name)]).await;
-        match &self.sharding {
-            Some(sharding) => Box::pin(sharding.unlink(caller, parent, name)).await,
-            None => self.volume.unlink(caller, parent, name).await,
-        }
-    }
-
-    /// Renames `old` to `new`, each a parent and a name, replacing any existing target.
-    ///
-    /// # Errors
-    /// Those of [`Volume::rename`].
-    pub async fn rename(
-        &self,
-        caller: &Caller<'_>,
-        old: (&Inode, &[u8]),
-        new: (&Inode, &[u8]),
-    ) -> Result<(), Errno> {
-        self.drain_named(caller, &[old, new]).await;
-        match &self.sharding {
-            Some(sharding) => Box::pin(sharding.rename(caller, old, new)).await,
-            None => self.volume.rename(caller, old, new).await,
-        }
-    }
-
     /// Opens a file.
     ///
     /// # Errors
@@ -195,7 +118,7 @@ impl FileSystem {
         inode: Arc<Inode>,
         flags: u32,
     ) -> Result<Arc<Handle>, Errno> {
-        let _exclusion: Exclusion<'_> = self.write_behind.exclude(inode.gfid).await;
+        let _exclusion: Exclusion<'_> = self.exclude(inode.gfid).await;
         match &self.sharding {
             Some(sharding) => Box::pin(sharding.open(caller, inode, flags)).await,
             None => self.volume.open(caller, inode, flags).await,
@@ -218,29 +141,14 @@ impl FileSystem {
         }
     }
 
-    /// Creates a hard link to `inode`.
-    ///
-    /// # Errors
-    /// Those of [`Volume::link`].
-    pub async fn link(
-        &self,
-        caller: &Caller<'_>,
-        inode: &Arc<Inode>,
-        parent: &Inode,
-        name: &[u8],
-    ) -> Result<Iatt, Errno> {
-        let _exclusion: Exclusion<'_> = self.write_behind.exclude(inode.gfid).await;
-        match self.intact(inode).await? {
-            Some(sharded) => Box::pin(sharded.with_size(self.volume.link(caller, inode, parent, name))).await,
-            None => self.volume.link(caller, inode, parent, name).await,
-        }
-    }
-
     /// Reads an inode's attributes.
     ///
     /// # Errors
     /// Those of [`Volume::attributes`].
     pub async fn attributes(&self, caller: &Caller<'_>, inode: &Arc<Inode>) -> Result<Iatt, Errno> {
+        if let Some(known) = self.deferral.attributes(inode.gfid).await {
+            return Ok(known);
+        }
         self.write_behind.drain(inode.gfid).await;
         match self.intact(inode).await? {
             Some(sharded) => Box::pin(sharded.attributes()).await,
@@ -258,7 +166,10 @@ impl FileSystem {
         inode: &Arc<Inode>,
         changes: &SetAttributes,
     ) -> Result<Iatt, Errno> {
-        let _exclusion: Exclusion<'_> = self.write_behind.exclude(inode.gfid).await;
+        if let Some(changed) = self.deferral.set_attributes(caller, inode, changes).await {
+            return Ok(changed);
+        }
+        let _exclusion: Exclusion<'_> = self.exclude(inode.gfid).await;
         match self.intact(inode).await? {
             Some(sharded) => Box::pin(sharded.set_attributes(caller, changes)).await,
             None => self.volume.set_attributes(caller, inode, changes).await,
@@ -270,7 +181,7 @@ impl FileSystem {
     /// # Errors
     /// Those of [`Volume::truncate`], and EIO if the file is damaged.
     pub async fn truncate(&self, caller: &Caller<'_>, inode: &Arc<Inode>, size: u64) -> Result<Iatt, Errno> {
-        let _exclusion: Exclusion<'_> = self.write_behind.exclude(inode.gfid).await;
+        let _exclusion: Exclusion<'_> = self.exclude(inode.gfid).await;
         match self.file((inode, None)).await? {
             Some(file) => Box::pin(file.truncate(caller, size)).await,
             None => self.volume.truncate(caller, inode, size).await,
@@ -287,7 +198,7 @@ impl FileSystem {
         handle: &Handle,
         size: u64,
     ) -> Result<Iatt, Errno> {
-        let _exclusion: Exclusion<'_> = self.write_behind.exclude(handle.inode.gfid).await;
+        let _exclusion: Exclusion<'_> = self.exclude(handle.inode.gfid).await;
         match self.open_file(handle).await? {
             Some(file) => Box::pin(file.truncate(caller, size)).await,
             None => self.volume.truncate_open(caller, handle, size).await,
@@ -305,7 +216,7 @@ impl FileSystem {
         offset: u64,
         size: u32,
     ) -> Result<ReadBytes, Errno> {
-        self.write_behind.drain(handle.inode.gfid).await;
+        self.drain(handle.inode.gfid).await;
         if let Some(quick_read) = self.quick_read.as_ref().filter(|_| !handle.has_lost_locks())
             && let Some(read) = quick_read.read(&handle.inode, offset, size).await
         {
@@ -328,7 +239,7 @@ impl FileSystem {
         offset: u64,
         bytes: &[u8],
     ) -> Result<Iatt, Errno> {
-        let _exclusion: Exclusion<'_> = self.write_behind.exclude(handle.inode.gfid).await;
+        let _exclusion: Exclusion<'_> = self.exclude(handle.inode.gfid).await;
         handle.writer.check_write()?;
         match self.open_file(handle).await? {
             Some(file) => Box::pin(file.write(caller, offset, bytes)).await,
@@ -341,7 +252,7 @@ impl FileSystem {
     /// # Errors
     /// Those of [`Volume::finish_append`], and EIO if the file is damaged.
     pub async fn finish_append(&self, handle: &Handle, offset: u64, bytes: &[u8]) -> Result<bool, Errno> {
-        let _exclusion: Exclusion<'_> = self.write_behind.exclude(handle.inode.gfid).await;
+        let _exclusion: Exclusion<'_> = self.exclude(handle.inode.gfid).await;
         match self.open_file(handle).await? {
             Some(file) => Box::pin(file.finish_append(offset, bytes)).await,
             None => self.volume.finish_append(handle, offset, bytes).await,
@@ -359,7 +270,7 @@ impl FileSystem {
         what: Allocation,
         range: (u64, u64),
     ) -> Result<(), Errno> {
-        let _exclusion: Exclusion<'_> = self.write_behind.exclude(handle.inode.gfid).await;
+        let _exclusion: Exclusion<'_> = self.exclude(handle.inode.gfid).await;
         match self.open_file(handle).await? {
             Some(file) => Box::pin(file.allocate(caller, what, range)).await,
             None => self.volume.allocate(caller, handle, what, range).await,
@@ -377,7 +288,7 @@ impl FileSystem {
         offset: u64,
         finds_hole: bool,
     ) -> Result<u64, Errno> {
-        self.write_behind.drain(handle.inode.gfid).await;
+        self.drain(handle.inode.gfid).await;
         match self.open_file(handle).await? {
             Some(file) => Box::pin(file.seek(caller, offset, finds_hole)).await,
             None => self.volume.seek(caller, handle, offset, finds_hole).await,
@@ -389,7 +300,7 @@ impl FileSystem {
     /// # Errors
     /// Those of [`Volume::fsync`], and EIO if the file is damaged.
     pub async fn fsync(&self, caller: &Caller<'_>, handle: &Handle, data_only: bool) -> Result<(), Errno> {
-        self.write_behind.drain(handle.inode.gfid).await;
+        self.drain(handle.inode.gfid).await;
         let synced: Result<(), Errno> = match self.open_file(handle).await? {
             Some(file) => Box::pin(file.fsync(caller, data_only)).await,
             None => self.volume.fsync(caller, handle, data_only).await,
@@ -402,6 +313,7 @@ impl FileSystem {
     /// # Errors
     /// Those of [`Volume::flush`].
     pub async fn flush(&self, caller: &Caller<'_>, handle: &Handle) -> Result<(), Errno> {
+        self.deferral.close(handle).await;
         self.write_behind.close(handle).await;
         self.settle(handle).await;
         self.volume.flush(caller, handle).await.and(handle.writer.check_close())
@@ -415,12 +327,27 @@ impl FileSystem {
 
     /// Closes an open file on the bricks.
     pub async fn release(&self, handle: &Handle) {
+        self.deferral.close(handle).await;
         self.write_behind.close(handle).await;
         handle.writer.release();
         match &self.sharding {
             Some(sharding) => Box::pin(sharding.release(handle)).await,
             None => self.volume.release(handle).await,
         }
+    }
+
+    /// Reads one xattr, or all if `name` is empty.
+    ///
+    /// # Errors
+    /// Those of [`Volume::xattrs`].
+    pub async fn xattrs(
+        &self,
+        caller: &Caller<'_>,
+        inode: &Inode,
+        name: &[u8],
+    ) -> Result<Vec<(Vec<u8>, Vec<u8>)>, Errno> {
+        self.await_deferred(inode).await;
+        self.volume.xattrs(caller, inode, name).await
     }
 
     /// Sets an xattr, or removes it if `value` is `None`.
@@ -435,7 +362,12 @@ impl FileSystem {
         value: Option<&[u8]>,
         flags: u32,
     ) -> Result<(), Errno> {
-        let _exclusion: Exclusion<'_> = self.write_behind.exclude(inode.gfid).await;
+        let _exclusion: Exclusion<'_> =
+            self.exclude(if name == REMOVE_TREE { ALL } else { inode.gfid }).await;
+        if inode.is_directory() {
+            // Bricks do not delegate a directory that has an ACL.
+            self.volume.end_write_delegation(inode.gfid);
+        }
         if self.sharding.is_some() && name.starts_with(SHARD_XATTR_PREFIX.as_bytes()) {
             return Err(Errno::PERM);
         }
@@ -470,6 +402,7 @@ impl FileSystem {
         number: u64,
         mut take: impl FnMut(u64, &DirEntry) -> bool,
     ) -> Result<bool, Errno> {
+        self.deferral.drain(listing.directory()).await;
         let note = |number: u64, entry: &DirEntry| {
             self.quick_read.iter().for_each(|it| it.note_listed(entry));
             take(number, entry)

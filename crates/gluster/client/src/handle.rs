@@ -15,6 +15,7 @@ pub(crate) const O_TRUNC: u32 = 0o1000;
 pub(crate) const O_APPEND: u32 = 0o2000;
 /// The open flag `O_DSYNC`, which `O_SYNC` includes.
 pub(crate) const O_DSYNC: u32 = 0o10_000;
+pub(crate) const O_DIRECT: u32 = 0o40_000;
 
 /// The bricks' descriptors for an open file, by replica index. `ANONYMOUS_FD` marks a brick where it is not
 /// open.

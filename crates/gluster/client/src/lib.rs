@@ -15,6 +15,7 @@
 
 mod brick_set;
 mod connection_snapshot;
+mod deferral;
 mod dht_options;
 mod disperse;
 mod errno;
@@ -54,4 +55,4 @@ pub use volume::{
     Allocation, BrickPosition, DirEntry, DirStream, DirectoryQuota, FileName, QuotaCrawl, ReadBytes,
     SetAttributes, Volume,
 };
-pub use write_behind::{Buffer, BufferStore, WriteFailure, files_to_reclaim};
+pub use write_behind::{Buffer, BufferStore, WriteFailure, inodes_to_reclaim};

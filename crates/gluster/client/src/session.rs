@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use gluster_format::fop::{Effect, Listing, OpenedFd, PrePost, Request, Values};
 use gluster_format::lease::{
-    Compound, Deferred, FIRST_CHOSEN_FD, FLUSH_ON_REUSE_KEY, Statement, Survey, TERM,
+    Compound, Deferred, FIRST_CHOSEN_FD, FLUSH_ON_REUSE_KEY, Facts, Statement, Survey, TERM,
 };
 use gluster_format::rpc::Caller;
 use gluster_format::xdr::{Reader, Xdr};
@@ -29,8 +29,10 @@ pub use activity::LogicalTime;
 use cache::Cache;
 pub use cache::CachedDirEntry;
 use locks::Locks;
+pub(crate) use names::is_plain_name;
 use sweep::Sweep;
 use write_delegations::WriteDelegations;
+pub(crate) use write_delegations::delegation_request;
 
 use crate::handle::O_ACCMODE;
 use crate::replicate::BEFORE_POST_OP;
@@ -69,7 +71,7 @@ pub struct InFlightCall {
     /// The directory entries that this call to a brick changes, each as parent gfid and name.
     names: Vec<(Gfid, Vec<u8>)>,
     lock: Option<locks::LockRequest>,
-    /// The file for which the call requests a write delegation.
+    /// The inode for which the call requests a write delegation.
     write_delegation: Option<Gfid>,
 }
 
@@ -216,7 +218,7 @@ impl Session {
         self.preludes += u64::from(compound.has_prelude());
         compound.write(to);
         let (write_delegation, extended): (Option<Gfid>, Option<Request<'_>>) =
-            request.and_then(|request| self.writes.add_request(request)).unzip();
+            request.and_then(|request| self.writes.add_request(now, request)).unzip();
         extended.as_ref().or(request).inspect(|request| request.write(to));
         let footprint = request.and_then(Request::footprint);
         let changed = footprint.filter(|footprint| footprint.effect == Effect::Changes);
@@ -326,6 +328,23 @@ impl Session {
         directory: &Gfid,
     ) -> Option<Vec<CachedDirEntry>> {
         (now < self.valid_until).then(|| self.cache.listing(caller, directory))?
+    }
+
+    /// Resolves a name in a directory whose write delegation this client has.
+    pub(crate) fn cached_name(&self, directory: &Gfid, name: &[u8]) -> Option<Option<Gfid>> {
+        self.cache.steady_name(directory, name)
+    }
+
+    /// Whether all names in such a directory are known, and satisfy `accept`.
+    pub(crate) fn has_only_names(&self, directory: &Gfid, accept: &dyn Fn(&[u8]) -> bool) -> bool {
+        self.cache
+            .names(directory)
+            .and_then(|names| names.all())
+            .is_some_and(|mut all| all.all(|(name, _)| accept(name)))
+    }
+
+    pub(crate) fn cached_facts(&mut self, gfid: &Gfid) -> Option<Facts<'_>> {
+        self.cache.facts(gfid)
     }
 
     /// Whether no client, including this one, has changed the inode on this brick after `since`.

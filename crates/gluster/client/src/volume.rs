@@ -3,6 +3,7 @@
 
 mod attributes;
 mod commit_hash;
+mod deferred;
 mod directories;
 mod directory_renames;
 mod directory_xattrs;
@@ -39,6 +40,7 @@ mod takeover;
 #[cfg(test)]
 mod tests;
 mod unlink;
+mod write_delegations;
 mod xattrs;
 
 use std::sync::Arc;
@@ -97,6 +99,7 @@ pub struct Volume {
     options: DhtOptions,
     usage: disk_usage::UsageCache,
     commit_hash: commit_hash::CommitHash,
+    lasting_outage: write_delegations::LastingOutage,
 }
 
 impl Volume {
@@ -125,6 +128,7 @@ impl Volume {
             options: DhtOptions::new(graph),
             usage: disk_usage::UsageCache::default(),
             commit_hash: commit_hash::CommitHash::default(),
+            lasting_outage: write_delegations::LastingOutage::default(),
         }
     }
 
@@ -274,7 +278,7 @@ fn merge(into: &mut Iatt, other: &Iatt) {
     into.nlink = into.nlink.max(other.nlink);
 }
 
-fn as_directory(mut attributes: Iatt) -> Iatt {
+pub(crate) fn as_directory(mut attributes: Iatt) -> Iatt {
     (attributes.size, attributes.blocks) = (DIRECTORY_BYTES, DIRECTORY_BLOCKS);
     attributes
 }

@@ -30,15 +30,15 @@ pub use failure::WriteFailure;
 pub(crate) use failure::WriterState;
 use queue::Queue;
 pub(crate) use replay::replay;
-pub use store::{Buffer, BufferStore, files_to_reclaim};
+pub use store::{Buffer, BufferStore, inodes_to_reclaim};
 
 /// How long a change waits for others to be merged with. A recall waits about twice as long for the kernel anyway.
 const DELAY: Duration = Duration::from_millis(10);
 
 /// The set-ID bits, which a brick may clear, and the sticky bit, which marks a migration.
-const SPECIAL_MODE_BITS: u32 = 0o7000;
+pub(crate) const SPECIAL_MODE_BITS: u32 = 0o7000;
 
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(crate) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -170,15 +170,9 @@ impl WriteBehind {
         {
             return None;
         }
-        // The bricks judge all other cases, because they do not know the capabilities that the kernel has accepted.
-        let is_permitted = |file: &Iatt| {
-            caller.uid == 0
-                || caller.uid == file.uid
-                    && changes.uid.is_none_or(|uid| uid == file.uid)
-                    && changes.gid.is_none_or(|gid| gid == file.gid)
-        };
+
         self.push(inode, self.origin(caller), |file| {
-            is_permitted(file).then_some(Operation::SetAttributes(changes))
+            changes.is_permitted(caller, file).then_some(Operation::SetAttributes(changes))
         })
     }
 
@@ -231,7 +225,8 @@ impl WriteBehind {
             }
             let mut batch: Vec<Change> = self.with_queue(gfid, Queue::take_batch).unwrap_or_default();
             overdue = overdue.saturating_sub(batch.len());
-            let outcome: Result<(), Errno> = change::apply(&self.volume, inode, &batch).await;
+            let outcome: Result<(), Errno> =
+                self.volume.outlast_outage(async || change::apply(&self.volume, inode, &batch).await).await;
             let state: &mut State = &mut locked(&self.state);
             let queue: &mut Queue = state.queues.get_mut(gfid).expect("only this task removes the queue");
             match outcome {

@@ -8,6 +8,7 @@
 
 pub mod brick;
 pub mod crawl;
+pub mod deferral;
 pub mod dict;
 pub mod fop;
 pub mod handshake;

@@ -7,17 +7,27 @@ use crate::Gfid;
 use crate::dict::{Dict, Value};
 use crate::xdr::structures;
 
-/// The xdata key with which a WRITE requests a write delegation, and its reply grants it. A deferred LEASE request
-/// gives it up and keeps the lease.
+/// The xdata key with which a WRITE requests the write delegation of a file, or a LEASE that of a directory, and the
+/// reply grants it. A deferred LEASE with this key claims the delegation of a gfid that the client is about to create.
+/// One without it gives a delegation up, and keeps the lease.
 pub const KEY: &str = "lockstep.write-delegation";
 
-/// The key in SETVOLUME that lists the write delegations which a restarted mount needs, and in the reply those that it
+/// The key in SETVOLUME that lists the write delegations which a reconnecting mount needs, and in the reply those that it
 /// has got back. The brick ends the mount's others.
 const RECLAIM_KEY: &str = "lockstep.reclaimed-writes";
 
 /// How long a brick keeps what a disconnected mount may reclaim. It is long enough for a restarted mount daemon that
 /// first waits 10 s for a dead server.
 pub const GRACE: Duration = Duration::from_secs(15);
+
+/// How long a restarted brick waits for the mounts that had write delegations. They try to connect twice a second.
+pub const RESTART_GRACE: Duration = Duration::from_secs(3);
+
+/// The xattr of a brick's `.glusterfs` that lists those mounts, as big-endian IDs of 64 bits.
+pub const WRITING_MOUNTS: &str = "trusted.lockstep.writing-mounts";
+
+/// The most write delegations that one connection may have.
+pub const DELEGATIONS_MAX: usize = 2048;
 
 /// Reads the reclaimed files from SETVOLUME or its reply.
 pub fn reclaims(handshake: &Dict<'_>) -> Vec<Gfid> {
@@ -45,4 +55,10 @@ structures! {
     }
     /// A time since the Unix epoch.
     Timestamp { s: i64, nsec: u32, }
+}
+
+impl From<Timestamp> for (i64, u32) {
+    fn from(time: Timestamp) -> Self {
+        (time.s, time.nsec)
+    }
 }

@@ -287,6 +287,7 @@ impl BrickConnections {
                     if link.is_removed.load(Acquire) {
                         link.remove();
                     }
+                    self.return_needless_reclaims(link);
                     self.note_connection_change(link);
                     link.was_tried.store(true, Release);
                     tracing::info!("connected to {}", link.translator.name);

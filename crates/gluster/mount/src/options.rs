@@ -59,6 +59,8 @@ pub struct MountRequest {
     pub overrides: Overrides,
     /// `cache-size`: the memory limit for leased names and attributes. 0 disables leases.
     pub cache_bytes: usize,
+    /// `defer-entries-after`.
+    pub burst_length: u32,
     /// `background-qlen`: the most background requests that the kernel keeps outstanding.
     pub background_requests: u16,
     pub congestion_threshold: Option<u16>,
@@ -119,6 +121,7 @@ impl MountRequest {
             is_squash_exempt: false,
             is_dry,
             cache_bytes: 128 << 20,
+            burst_length: 16,
             background_requests: 64,
             congestion_threshold: None,
             oom_score: None,
@@ -150,6 +153,11 @@ impl MountRequest {
         }
     }
 
+    /// The number of changes of names in a row that wait for the bricks. With `dirsync` or `sync`, all do.
+    pub fn defers_after(&self) -> Option<u32> {
+        (!self.flags.intersects(MountFlags::DIRSYNC | MountFlags::SYNCHRONOUS)).then_some(self.burst_length)
+    }
+
     fn apply(&mut self, setting: Setting) {
         match setting {
             Setting::Acl(is_on) => self.options.has_acl = is_on,
@@ -161,6 +169,7 @@ impl MountRequest {
             Setting::CacheBytes(bytes) => self.cache_bytes = bytes,
             Setting::Capabilities(is_on) => self.options.has_capabilities = is_on,
             Setting::CongestionThreshold(count) => self.congestion_threshold = Some(count),
+            Setting::DeferEntriesAfter(count) => self.burst_length = count,
             Setting::DeferConnect => self.defers_connect = true,
             Setting::DirectIo(is_on) => self.options.direct_io = is_on,
             Setting::EntryTimeout(time) => self.options.entry_timeout = time,

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_executor::block_on;
-use gluster_client::{FileSystem, Inode, Resources, Spawner, files_to_reclaim};
+use gluster_client::{FileSystem, Inode, Resources, Spawner, inodes_to_reclaim};
 use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, ROOT};
 use mount_options::Mistake;
@@ -57,10 +57,15 @@ pub fn serve(request: &MountRequest) -> Result<(), DaemonError> {
     let (buffers, inherited) = WriteBuffers::open(&mut store).map_err(DaemonError::Supervisor)?;
     // A lease covers one brick's copy of a file, and a fragment is not a copy.
     if request.cache_bytes > 0 && !volfile.graph().is_dispersed() {
-        connections.enable_leases(request.cache_bytes, files_to_reclaim(&inherited));
+        let pending = inherited.iter().filter(|buffer| buffer.failure().is_none());
+        connections.enable_leases(
+            request.cache_bytes,
+            pending.flat_map(|it| inodes_to_reclaim(it.bytes())).collect(),
+        );
     }
     let (spawner, background) = Spawner::new();
-    let resources: Resources = Resources { spawner, buffers: Arc::new(buffers) };
+    let resources: Resources =
+        Resources { spawner, buffers: Arc::new(buffers), defers_after: request.defers_after() };
     let (volume, subdirectory) = connect(&request.subdirectory, &volfile, &connections, &store, &resources)?;
     let (server, root) = match store.session().map_err(DaemonError::Resume)? {
         Some(server) => (server, None),

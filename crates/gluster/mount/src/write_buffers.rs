@@ -9,7 +9,8 @@ use supervisor::{Slab, SlabBuffer};
 use crate::handover::HandoverStore;
 
 /// The name, buffer count and data size of each slab, smallest first. Other numbers need another name.
-const SLABS: [(&str, usize, u32); 2] = [("small-writes", 64, 128 << 10), ("large-writes", 8, 1 << 20)];
+const SLABS: [(&str, usize, u32); 3] =
+    [("deferred-entries", 256, 3 << 10), ("small-writes", 64, 128 << 10), ("large-writes", 8, 1 << 20)];
 
 /// Room for a `BufferHeader`.
 const HEADER_BYTES: u32 = 128;

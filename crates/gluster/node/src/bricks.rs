@@ -313,6 +313,32 @@ impl Service for BrickService {
         }
     }
 
+    /// The inodes of a lock or a change have usually just been looked up, so that it needs no disk access.
+    fn is_brief(&self, call: &Call<'_>, mut arguments: Reader<'_>) -> bool {
+        let procedure: Option<Fop> = match call.procedure {
+            lease::COMPOUND => {
+                lease::Compound::read(&mut arguments).ok().and_then(|compound| compound.procedure)
+            }
+            (number, _, procedure) => Fop::of(procedure).filter(|_| number == program::FOP.0),
+        };
+        matches!(
+            procedure,
+            Some(
+                Fop::Create
+                    | Fop::MkDir
+                    | Fop::Unlink
+                    | Fop::RmDir
+                    | Fop::SetAttr
+                    | Fop::Lease
+                    | Fop::InodeLk
+                    | Fop::FInodeLk
+                    | Fop::EntryLk
+                    | Fop::Release
+                    | Fop::ReleaseDir
+            )
+        )
+    }
+
     fn disconnected(&self, connection: &Connection<Session>) {
         let session = connection.session();
         if let Some(binding) = session.binding.get() {

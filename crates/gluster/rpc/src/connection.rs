@@ -202,6 +202,20 @@ impl<S> Connection<S> {
         }
     }
 
+    /// Sends several records with one system call.
+    pub(super) fn send_batch(&self, records: impl ExactSizeIterator<Item = [Vec<u8>; 3]>) {
+        if records.len() < 2 {
+            return records.for_each(|parts| self.send(&parts.each_ref().map(Vec::as_slice)));
+        }
+        let mut outbox = lock(&self.outbox);
+        let (was_empty, before): (bool, usize) = (outbox.is_empty(), outbox.len());
+        records.for_each(|parts| outbox.queue(&parts.each_ref().map(Vec::as_slice)));
+        self.sent.fetch_add((outbox.len() - before) as u64, Ordering::Relaxed);
+        if was_empty && outbox.flush(&self.socket).is_err() {
+            self.close();
+        }
+    }
+
     /// Sends a one-way callback (upcall) to the client.
     pub fn notify(&self, procedure: Callback, arguments: &[u8]) {
         let (program, version) = CALLBACK;

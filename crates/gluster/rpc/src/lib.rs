@@ -2,7 +2,7 @@
 //!
 //! A daemon implements [`Service`] and runs a [`Server`]. All threads wait on one epoll instance. A thread
 //! takes one record from a ready connection and executes the call itself, while other threads take the
-//! records that follow. The calls of one client therefore run concurrently, and no call is handed between
+//! records that follow, unless the call is brief. The calls of one client therefore run concurrently, and no call is handed between
 //! threads. A TLS handshake advances in the same way, so a slow client occupies no thread.
 
 pub mod client;
@@ -50,6 +50,12 @@ pub trait Service: Send + Sync + 'static {
         call: &Call<'_>,
         arguments: Reader<'_>,
     ) -> Outcome;
+
+    /// Whether a call takes less time than waking a thread for the calls behind it would save. Such calls are executed in
+    /// a row, and their replies are sent together.
+    fn is_brief(&self, _call: &Call<'_>, _arguments: Reader<'_>) -> bool {
+        false
+    }
 
     /// Called once after a connection has closed and its last call has finished.
     fn disconnected(&self, connection: &Connection<Self::Session>);

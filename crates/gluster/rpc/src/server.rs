@@ -28,6 +28,12 @@ const TCP_USER_TIMEOUT_MS: u32 = 42_000;
 /// The largest receive buffer that a thread keeps for reuse between calls.
 const SPARE_BYTES_MAX: usize = 256 << 10;
 
+/// The most brief calls whose replies are held back.
+const BATCH_MAX: usize = 32;
+
+/// The header, results and payload of each reply that has yet to be sent.
+type Replies = Vec<[Vec<u8>; 3]>;
+
 /// The epoll token of the first listener. Lower tokens are connection IDs.
 const FIRST_LISTENER_TOKEN: u64 = 1 << 63;
 
@@ -216,7 +222,7 @@ impl<S: Service> Server<S> {
         }
     }
 
-    /// Handles an epoll event on a connection: flushes queued replies, then executes at most one call.
+    /// Handles an epoll event on a connection: flushes queued replies, then executes a call or a batch.
     fn handle_event(&self, id: u64, flags: EventFlags, spare: &mut Vec<u8>) {
         let Some(connection) = self.connection(id) else { return };
         let has_ended = flags.intersects(EventFlags::HUP | EventFlags::ERR | EventFlags::RDHUP);
@@ -229,33 +235,63 @@ impl<S: Service> Server<S> {
         if connection.refs.fetch_update(Ordering::AcqRel, Ordering::Acquire, retain).is_err() {
             return;
         }
+        let mut replies: Replies = Vec::new();
+        for turn in 1..=BATCH_MAX {
+            if !self.serve_record(&connection, (spare, &mut replies), has_ended, turn < BATCH_MAX) {
+                break;
+            }
+        }
+        connection.send_batch(replies.into_iter());
+        self.release(&connection);
+    }
+
+    /// Reads and executes one call. Returns whether this thread must go on with the next.
+    fn serve_record(
+        &self,
+        connection: &Arc<Connection<S::Session>>,
+        (spare, replies): (&mut Vec<u8>, &mut Replies),
+        has_ended: bool,
+        may_go_on: bool,
+    ) -> bool {
+        let id: u64 = connection.id;
         match connection.receive(spare, has_ended, S::UNIDENTIFIED_RECORD_BYTES_MAX) {
             Received::Nothing => {}
             Received::End(why) => {
                 if let Some(why) = why {
                     tracing::info!("the connection of client {id} at {:?} has ended: {why}", connection.peer);
                 }
-                self.disconnect(&connection);
+                self.disconnect(connection);
             }
             Received::Refused(why) => {
                 log_refusal(connection.peer, &why);
-                self.disconnect(&connection);
+                self.disconnect(connection);
             }
             Received::Record(record, has_more) => {
-                if has_more {
+                let is_brief: bool = (has_more || !replies.is_empty()) && self.is_brief(&record);
+                let goes_on: bool = has_more && is_brief && may_go_on;
+                if !is_brief {
+                    connection.send_batch(replies.drain(..));
+                }
+                if has_more && !goes_on {
                     // Re-arming raises a new event, so another thread reads the next record while this one
                     // executes the call. It fails harmlessly if the connection has been closed.
                     let _ =
-                        epoll::modify(&self.epoll, &*connection, EventData::new_u64(id), CONNECTION_EVENTS);
+                        epoll::modify(&self.epoll, &**connection, EventData::new_u64(id), CONNECTION_EVENTS);
                 }
-                self.execute(&connection, &record);
+                self.execute(connection, &record, replies);
                 *spare = record;
+                return goes_on;
             }
         }
-        self.release(&connection);
+        false
     }
 
-    fn execute(&self, connection: &Arc<Connection<S::Session>>, record: &[u8]) {
+    fn is_brief(&self, record: &[u8]) -> bool {
+        let mut arguments: Reader<'_> = Reader::new(record);
+        matches!(Message::read(&mut arguments), Ok(Message::Call(call)) if self.service.is_brief(&call, arguments))
+    }
+
+    fn execute(&self, connection: &Arc<Connection<S::Session>>, record: &[u8], replies: &mut Replies) {
         let mut arguments = Reader::new(record);
         let call = match Message::read(&mut arguments) {
             Ok(Message::Call(call)) => call,
@@ -271,9 +307,7 @@ impl<S: Service> Server<S> {
             }
         };
         match self.service.call(connection, &call, arguments) {
-            Outcome::Reply(results, payload) => {
-                connection.send(&[&header(call.xid, Ok(())), &results, &payload]);
-            }
+            Outcome::Reply(results, payload) => replies.push([header(call.xid, Ok(())), results, payload]),
             Outcome::Later => {}
             Outcome::Rejected(why) => connection.send(&[&header(call.xid, Err(why))]),
             Outcome::ProtocolViolation(why) => {

@@ -27,6 +27,8 @@ pub enum Setting {
     CongestionThreshold(u16),
     /// `defer-connect`: mount even if the volume's root cannot be reached.
     DeferConnect,
+    /// `defer-entries-after=`: how many changes of names in a row wait for the bricks.
+    DeferEntriesAfter(u32),
     /// `direct-io-mode=`: whether to bypass the page cache.
     DirectIo(bool),
     /// `entry-timeout=`: how long names are cached without a lease.

@@ -6,6 +6,7 @@
 //! | step | |
 //! |---|---|
 //! | `c0 Rename d/a b` | an [`Action`] on a path, which is created instead if it is missing; with a final `&` the next step does not wait, with `!` it has to succeed |
+//! | `c0 Mkdir d + Write d/a` | several actions without a pause |
 //! | `c0 GetXattr #1` | an action on the inode that operation 1 has created, without a lookup |
 //! | `c0 Write a w0 t1 r s` | writes block 0, truncates to one block, reads, syncs |
 //! | `c0 Write a p z1` | pauses for 200 ms with the file open; checks that block 1 holds zeros |
@@ -13,7 +14,7 @@
 //! | `remount`, `c3 rebalance` | switches to the volfile with the added or removed subvolume; runs the rebalance |
 //! | `cut b1`, `cut b1 c0`, `mend` | all clients lose a brick, or one does; `mend` restores all connections |
 //! | `stall c0 b1` | the client's next calls reach the brick only after 500 ms |
-//! | `kill c0`, `kill b1`, `power b1` | kills a client or brick, or cuts a brick's power; each restarts at once |
+//! | `kill c0`, `kill b1`, `power b1` | kills a client or brick, or cuts its power; each restarts at once |
 //! | `sync`, `sync b1` | disks write back |
 //! | `on c2>b1 MkDir: kill c2, cut b1` | faults before the reply to the next call with this text in its line of the trace |
 //! | `until c3>b1 Fsync &` | running steps continue until such a call is served |
@@ -21,6 +22,7 @@
 //! | `within 9: kill c0` | faults at one of the next 9 calls that change a disk |
 
 mod buffering;
+mod deferral;
 mod dispersal;
 mod distribution;
 mod migrating_xattrs;
@@ -59,6 +61,7 @@ fn volume(subvolumes: usize, replication: Replication) -> Shape {
         block_bytes: NUMBER_BYTES,
         locks_eagerly: true,
         writes_behind: false,
+        defers_after: None,
         ..Shape::new(0)
     }
 }
@@ -117,9 +120,11 @@ impl Runner {
                 "wait" => self.wait(words[1].parse::<u64>().expect("a number") * MS),
                 "remount" => self.remount(Phase::During),
                 "c0" | "c1" | "c2" | "c3" => self.start(number(words[0]), async move |mount| {
-                    if let Err(errno) = mount.run_step(&words[1..]).await {
-                        assert!(!step.ends_with('!'), "{step} fails with {errno:?}");
-                        mount.check_error_has_cause(errno);
+                    for action in words[1..].split(|word| *word == "+") {
+                        if let Err(errno) = mount.run_step(action).await {
+                            assert!(!step.ends_with('!'), "{step} fails with {errno:?}");
+                            mount.check_error_has_cause(errno);
+                        }
                     }
                 }),
                 _ => self.world.lock().apply_step(&words.join(" "), None),
@@ -182,6 +187,7 @@ impl World {
                     self.interrupt(brick, changes);
                 }
             }
+            ["power", client] if client.starts_with('c') => self.cut_client_power(number(client)),
             ["power", brick] => self.cut_power(number(brick)),
             _ => panic!("unknown step: {step}"),
         }

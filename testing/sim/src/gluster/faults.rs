@@ -134,7 +134,7 @@ impl World {
             return;
         }
         self.note(|| format!("== b{brick} is killed"));
-        (0..self.shape.mounts).for_each(|client| self.lose_delegations(client, brick));
+
         // Leases rely on clients learning of this before the brick serves again.
         let mut known_at = self.now;
         for number in 0..self.connections.len() {
@@ -169,6 +169,8 @@ impl World {
         let has = self.inodes(brick);
         self.uncreated.extend(had.into_iter().filter(|inode| !has.contains(inode)));
         self.history.cut_power();
+        self.connections.iter_mut().filter(|it| it.brick == brick).for_each(|it| it.is_powerless = true);
+        self.write_buffers.note_power_cut();
         self.had_power_cut = true;
     }
 }

@@ -85,13 +85,11 @@ struct Operation {
     is_exposed: bool,
     /// The client lost a connection during the operation, which it may have repeated.
     is_disturbed: bool,
-    /// The operation is still buffered, and a quorum of bricks has lost its write delegation.
-    is_endangered: bool,
 }
 
 impl Operation {
     const fn is_certain(&self) -> bool {
-        self.is_acknowledged && !self.is_exposed && !self.is_endangered
+        self.is_acknowledged && !self.is_exposed
     }
 }
 
@@ -184,7 +182,6 @@ impl History {
             is_durable: false,
             is_exposed: false,
             is_disturbed: false,
-            is_endangered: false,
         });
         id
     }
@@ -194,8 +191,9 @@ impl History {
         (operation.span.end, operation.is_acknowledged) = (end, is_acknowledged);
     }
 
-    pub fn set_endangered(&mut self, id: Id, is_endangered: bool) {
-        self.operations[id as usize - 1].is_endangered = is_endangered;
+    /// Records that an operation was acknowledged from memory before its client had learnt of a brick's power cut.
+    pub fn expose(&mut self, id: Id) {
+        self.operations[id as usize - 1].is_exposed = true;
     }
 
     pub fn is_acknowledged(&self, id: Id) -> bool {

@@ -58,8 +58,13 @@ impl Mount {
     pub fn new(transport: SimTransport, graph: &Graph, spawner: &Spawner) -> Self {
         let bricks: Vec<usize> = (0..graph.bricks.len()).collect();
         let volume = Arc::new(Volume::new(graph, &bricks, Arc::new(transport.clone())));
+        let defers_after: Option<u32> = {
+            let world: &mut World = &mut transport.world.lock();
+            world.links[transport.client].volume = Arc::downgrade(&volume);
+            world.shape.defers_after
+        };
         let resources: Resources =
-            Resources { spawner: spawner.clone(), buffers: Arc::new(transport.clone()) };
+            Resources { spawner: spawner.clone(), buffers: Arc::new(transport.clone()), defers_after };
         Self {
             transport,
             volume: FileSystem::new(graph, volume, &resources),

@@ -72,6 +72,7 @@ impl Runner {
         let replayed = async move { successor.replay().await }.boxed_local().shared();
         let process = Process { pool: LocalPool::new(), mount, spawner, jobs: Rc::default(), replayed };
         process.spawn(background.run());
+        process.spawn(process.replayed.clone());
         process
     }
 
@@ -81,10 +82,18 @@ impl Runner {
         self.wait(self.shape.outage);
         scenario(self);
         self.world.lock().injects_faults = false;
+        self.await_buffers();
         self.wait(2 * S + 100 * MS);
         self.world.lock().note(|| "== at rest".into());
-        assert!(self.world.lock().write_buffers.is_empty(), "a write buffer is never freed");
+
         self.check_at_rest();
+    }
+
+    fn await_buffers(&mut self) {
+        let until: u64 = self.world.lock().now + JOB_TIMEOUT;
+        while !self.world.lock().write_buffers.is_empty() {
+            assert!(self.step(until), "a write buffer is never freed");
+        }
     }
 
     /// Makes the simulated GlusterFS clients perform random file operations while random faults are injected,
@@ -108,6 +117,7 @@ impl Runner {
                 mount.act(Action::Read).await.expect("no fault has been injected yet");
             }
         });
+        self.await_buffers();
         self.wait(40 * MS);
         if self.shape.rebalance.is_some() || self.shape.shard_bytes.is_some() && self.shape.shards_late {
             self.remount(Phase::During);

@@ -1,7 +1,6 @@
 //! Derives the volume, workload and faults from a seed. Each seed omits most kinds of action and fault, so
 //! that the remaining ones interact often (swarm testing).
 
-use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::Range;
 
@@ -84,6 +83,8 @@ pub struct Shape {
     pub locks_eagerly: bool,
     /// `performance.write-behind` is on.
     pub writes_behind: bool,
+    /// The mount option `defer-entries-after`, or `None` for `dirsync`.
+    pub defers_after: Option<u32>,
 }
 
 impl Shape {
@@ -125,6 +126,7 @@ impl Shape {
             block_bytes: NUMBER_BYTES,
             locks_eagerly: true,
             writes_behind: Rng::new(seed, 5).chance(80),
+            defers_after: Rng::new(seed, 6).pick(&[None, Some(0), Some(0), Some(0), Some(2)]),
         };
         let dispersal: &mut Rng = &mut Rng::new(seed, 4);
         if dispersal.chance(30) { shape.dispersed(dispersal) } else { shape }
@@ -183,15 +185,6 @@ impl Shape {
 
     pub const fn bricks_of(&self, subvolume: usize) -> Range<usize> {
         subvolume * self.replicas()..(subvolume + 1) * self.replicas()
-    }
-
-    /// Whether a replica set or single brick can be written without the `lost` bricks.
-    pub fn has_quorum_without(&self, subvolume: usize, lost: &BTreeSet<usize>) -> bool {
-        let bricks: Range<usize> = self.bricks_of(subvolume);
-        match self.replication {
-            Replication::TwoAuto => !lost.contains(&bricks.start),
-            _ => 2 * lost.range(bricks).count() < self.replicas(),
-        }
     }
 
     /// Whether mounts can get write delegations.

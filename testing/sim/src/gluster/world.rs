@@ -5,12 +5,12 @@
 
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use futures_channel::oneshot;
 use gluster_brick::{Brick, BrickConfig, Call, Client, ClientId, PendingReply, Policy, TICK, Upcall};
-use gluster_client::{InFlightCall, RawReply, Session, Task};
+use gluster_client::{InFlightCall, RawReply, Session, Task, Volume};
 use gluster_format::Gfid;
 use gluster_format::fop::Request;
 use gluster_format::lease::REVISION;
@@ -88,6 +88,8 @@ pub struct Connection {
     /// negotiated leases with the brick.
     pub session: Option<Session>,
     pub is_lingering: bool,
+    /// The brick has lost power.
+    pub is_powerless: bool,
     /// The arrival time of the last message in each direction, indexed by `TO_BRICK` and `TO_CLIENT`.
     pub arrivals: [u64; 2],
 }
@@ -109,6 +111,7 @@ pub struct Links {
     pub to: Vec<Option<usize>>,
     pub epoch: u64,
     pub is_alive: bool,
+    pub volume: Weak<Volume>,
 }
 
 /// The whole state of a GlusterFS simulation except the clients' tasks: clock, event queue, bricks,
@@ -174,7 +177,15 @@ impl SharedWorld {
             queue: Queue::default(),
             servers: (0..shape.bricks()).map(|_| Server::default()).collect(),
             connections: Vec::new(),
-            links: vec![Links { to: vec![None; shape.bricks()], epoch: 0, is_alive: true }; shape.clients()],
+            links: vec![
+                Links {
+                    to: vec![None; shape.bricks()],
+                    epoch: 0,
+                    is_alive: true,
+                    volume: Weak::new()
+                };
+                shape.clients()
+            ],
             effects: Vec::new(),
             spawned: Vec::new(),
             history: History::new(shape.subvolumes > 1),
@@ -279,12 +290,9 @@ impl World {
             Event::Restart { client } => {
                 self.links[client].is_alive = true;
                 self.effects.push((client, Effect::Restarted));
-                let wanted: Vec<Gfid> = self.write_buffers.files_to_reclaim(client);
+                let wanted: Vec<Gfid> = self.write_buffers.inodes_to_reclaim(client);
                 for brick in 0..self.servers.len() {
                     self.connect_reclaiming(client, brick, &wanted);
-                    if self.links[client].to[brick].is_none() {
-                        self.lose_delegations(client, brick);
-                    }
                 }
             }
         }
@@ -394,7 +402,9 @@ impl World {
     }
 
     pub fn connect(&mut self, client: usize, brick: usize) {
-        self.connect_reclaiming(client, brick, &[]);
+        let wanted: Vec<Gfid> =
+            self.links[client].volume.upgrade().map(|it| it.pinned_on(brick)).unwrap_or_default();
+        self.connect_reclaiming(client, brick, &wanted);
     }
 
     fn connect_reclaiming(&mut self, client: usize, brick: usize, wanted: &[Gfid]) {
@@ -416,6 +426,7 @@ impl World {
             waiting: Vec::new(),
             session,
             is_lingering: false,
+            is_powerless: false,
             arrivals: [0; 2],
         });
         self.effects.push((client, Effect::Connected));
@@ -455,9 +466,7 @@ impl World {
         self.connections[connection].session = None;
         self.disturbed.insert(brick);
         self.history.disturb(client);
-        if self.links[client].is_alive {
-            self.lose_delegations(client, brick);
-        }
+
         self.links[client].to[brick] = None;
         self.links[client].epoch += 1;
         self.effects.push((client, Effect::Woken));

@@ -1,20 +1,22 @@
 //! The mounts' write-behind buffers, which survive the death of a process but not a power cut of its machine.
 //!
-//! A buffered change counts as acknowledged like any other. It may fail only if a quorum of its file's bricks has lost
-//! the mount's connection or has died, or if the file is being removed.
+//! A buffered change counts as acknowledged like any other. It may fail only after a brick's power cut, which
+//! may also undo an unsynced change that the brick has acknowledged, or if the file is being removed.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use gluster_client::{Buffer, BufferStore, Errno};
+use gluster_client::{Buffer, BufferStore, Errno, inodes_to_reclaim};
 use gluster_format::Gfid;
+use gluster_format::deferral::Header;
+use gluster_format::xdr::{Reader, Xdr};
 
 use super::history::{Id, id};
 use super::transport::SimTransport;
 use super::world::{SharedWorld, World};
 
 /// Few and small buffers make the client run out of them.
-const BUFFERS_MAX: usize = 4;
-const APPENDS_MAX: usize = 2;
+const BUFFERS_MAX: usize = 6;
+const APPENDS_MAX: usize = 3;
 
 #[derive(Default)]
 struct Stored {
@@ -22,11 +24,8 @@ struct Stored {
     bytes: Vec<u8>,
     failure: Option<Errno>,
     operations: Vec<Id>,
-    /// The subvolumes that had the file when the change was buffered.
-    subvolumes: BTreeSet<usize>,
-    /// The bricks that have lost the delegation.
-    lost: BTreeSet<usize>,
-    is_endangered: bool,
+    /// A brick has lost power.
+    is_exposed: bool,
 }
 
 impl Stored {
@@ -47,12 +46,16 @@ impl WriteBuffers {
         (self.power_cuts.iter().filter(|other| **other == client).count() << 8 | client) as u64
     }
 
-    pub fn files_to_reclaim(&self, client: usize) -> Vec<Gfid> {
+    pub fn inodes_to_reclaim(&self, client: usize) -> Vec<Gfid> {
         self.stored
             .values()
             .filter(|it| it.client == client && it.failure.is_none())
-            .map(Stored::gfid)
+            .flat_map(|it| inodes_to_reclaim(&it.bytes))
             .collect()
+    }
+
+    pub fn note_power_cut(&mut self) {
+        self.stored.values_mut().for_each(|it| it.is_exposed = true);
     }
 
     pub fn is_empty(&self) -> bool {
@@ -61,16 +64,6 @@ impl WriteBuffers {
 }
 
 impl World {
-    /// Records that a brick no longer protects the changes that a client has buffered.
-    pub fn lose_delegations(&mut self, client: usize, brick: usize) {
-        for stored in self.write_buffers.stored.values_mut().filter(|it| it.client == client) {
-            stored.lost.insert(brick);
-            stored.is_endangered =
-                stored.subvolumes.iter().any(|at| !self.shape.has_quorum_without(*at, &stored.lost));
-            stored.operations.iter().for_each(|id| self.history.set_endangered(*id, stored.is_endangered));
-        }
-    }
-
     /// Kills a client together with its supervisor. It returns as a new mount.
     pub fn cut_client_power(&mut self, client: usize) {
         self.kill_client(client);
@@ -133,21 +126,11 @@ impl Buffer for SimBuffer {
         self.bytes.extend(parts.concat());
         stored.bytes.clone_from(&self.bytes);
         stored.operations.push(operation);
-        let (client, gfid): (usize, Gfid) = (stored.client, stored.gfid());
+        let client: usize = stored.client;
         world.note(|| format!("-- c{client} buffers {operation}"));
-        for brick in 0..world.servers.len() {
-            let Some(connection) = world.links[client].to[brick].map(|at| &world.connections[at]) else {
-                continue;
-            };
-            if connection.session.as_ref().is_some_and(|session| session.is_pinned(&gfid)) {
-                let (subvolume, is_dead): (usize, bool) =
-                    (brick / world.shape.replicas(), connection.peer.is_none());
-                world.stored(self.number).subvolumes.insert(subvolume);
-                // The client has not learnt of the brick's death yet.
-                if is_dead {
-                    world.lose_delegations(client, brick);
-                }
-            }
+        if world.links[client].to.iter().flatten().any(|at| world.connections[*at].is_powerless) {
+            world.stored(self.number).is_exposed = true;
+            world.history.expose(operation);
         }
         true
     }
@@ -160,21 +143,19 @@ impl Buffer for SimBuffer {
         let world: &mut World = &mut self.world.lock();
         let stored: &mut Stored = world.stored(self.number);
         stored.failure = Some(errno);
-        let (client, file, is_endangered): (usize, Id, bool) =
-            (stored.client, id(&stored.gfid()), stored.is_endangered);
+        let is_entry: bool = Header::read(&mut Reader::new(&stored.bytes)).is_ok();
+        let (client, file, is_exposed): (usize, Id, bool) =
+            (stored.client, id(&stored.gfid()), stored.is_exposed);
         let operations: Vec<Id> = std::mem::take(&mut stored.operations);
         world.note(|| format!("-- c{client} gives up {operations:?}: {errno:?}"));
         let is_removed: bool =
-            matches!(errno, Errno::NOENT | Errno::STALE) && world.history.is_condemned(file);
-        assert!(is_endangered || is_removed, "c{client} loses a buffered change of #{file}: {errno:?}");
+            !is_entry && matches!(errno, Errno::NOENT | Errno::STALE) && world.history.is_condemned(file);
+        assert!(is_exposed || is_removed, "c{client} loses a buffered change of #{file}: {errno:?}");
         let end: u64 = world.horizon(client);
         operations.into_iter().for_each(|id| world.history.end(id, end, false));
     }
 
     fn discard(self: Box<Self>) {
-        let world: &mut World = &mut self.world.lock();
-        let stored: Stored =
-            world.write_buffers.stored.remove(&self.number).expect("the buffer is allocated");
-        stored.operations.into_iter().for_each(|id| world.history.set_endangered(id, false));
+        self.world.lock().write_buffers.stored.remove(&self.number).expect("the buffer is allocated");
     }
 }

@@ -95,11 +95,15 @@ impl Descriptor for Local {
     }
 
     fn chmod(&self, mode: Mode) -> Result<()> {
-        fs::chmod(self.proc_link(), mode)
+        if self.is_path_only() { fs::chmod(self.proc_link(), mode) } else { fs::fchmod(&self.fd, mode) }
     }
 
     fn set_times(&self, times: &Timestamps) -> Result<()> {
-        fs::utimensat(CWD, self.proc_link(), times, AtFlags::empty())
+        if self.is_path_only() {
+            fs::utimensat(CWD, self.proc_link(), times, AtFlags::empty())
+        } else {
+            fs::futimens(&self.fd, times)
+        }
     }
 
     fn get_xattr(&self, path: &[u8], name: &str, value: &mut [u8]) -> Result<usize> {

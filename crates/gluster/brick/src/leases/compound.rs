@@ -6,7 +6,7 @@ use std::sync::{Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use gluster_format::Malformed;
-use gluster_format::fop::{Effect, OpenedFd, Reply, Request};
+use gluster_format::fop::{Effect, OpenedFd, Reply, Request, Stat};
 use gluster_format::lease::{Compound, Deferred, Statement};
 use gluster_format::xdr::{Reader, Xdr};
 use rustix::io::Errno;
@@ -140,7 +140,11 @@ impl Brick {
             self.leases.table().extend_recalls(call.client.id);
         }
         if let Some(survey) = compound.survey.as_ref().filter(|_| own.reply.is_some()) {
-            self.survey(call, survey, &mut statement);
+            // A call cannot wait without a request.
+            let request: &Request<'_> =
+                &request.unwrap_or(Request::Stat(Stat { gfid: survey.directory, ..Stat::default() }));
+            let incoming: Incoming<'_> = Incoming { call, xid, request, payload: &[], is_compound: true };
+            own.reply = own.reply.filter(|_| self.survey(&incoming, survey, 0, &mut statement));
         }
         answer.unblocked.append(&mut own.unblocked);
         answer.upcalls.append(&mut own.upcalls);
@@ -160,8 +164,7 @@ impl Brick {
     ) -> Result<(), CompoundError> {
         let (caller, request, _) = deferred.unpack()?;
         if let Request::Lease(lease) = &request {
-            self.leases.table().end_write_delegation(client.id, &lease.gfid);
-            return Ok(());
+            return self.claim_or_end_delegation(client.id, lease).map_err(CompoundError::Deferred);
         }
         let marked = match (&request, request.footprint().map(|reach| reach.effect)) {
             (Request::FXattrOp(mark), _) => Some(mark.gfid),

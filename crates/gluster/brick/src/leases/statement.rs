@@ -8,7 +8,7 @@ use gluster_format::{Gfid, brick};
 use rustix::fs::FileType;
 use rustix::io::{Errno, Result};
 
-use super::Incoming;
+use super::{Incoming, LeaseTable, ParkedCall};
 use crate::object::Object;
 use crate::quota::is_bookkeeping;
 use crate::readdir::{ENTRY_BYTES, EOF_ERRNO};
@@ -16,6 +16,9 @@ use crate::{Brick, Call};
 
 /// The maximum number of names in one page of a directory listing.
 const NAMES_MAX: u32 = 2048;
+
+/// A survey waits for the directory, for its entries, and for those that were returned out of order.
+const SURVEY_WAITS_MAX: u32 = 3;
 
 impl Brick {
     /// Builds the cacheable metadata that is sent with the reply to an executed request: the granted leases
@@ -87,7 +90,17 @@ impl Brick {
     /// Adds one page of a directory listing to `statement`, the cacheable metadata sent with a reply to a
     /// lease holder. If the directory cannot be leased or read, adds no page, and the client falls back to
     /// READDIR.
-    pub(super) fn survey(&self, call: &Call<'_>, survey: &Survey, statement: &mut Statement<'static>) {
+    ///
+    /// Returns false if the call has been suspended, to recall at once all inodes that another client has just changed.
+    /// Otherwise each would be recalled at its first use.
+    pub(super) fn survey(
+        &self,
+        incoming: &Incoming<'_>,
+        survey: &Survey,
+        waits: u32,
+        statement: &mut Statement<'static>,
+    ) -> bool {
+        let call: &Call<'_> = incoming.call;
         let mut grant = self.grant(call.client.id, survey.directory);
         self.add_facts(&mut grant);
         let is_known = grant.facts.is_some();
@@ -95,6 +108,20 @@ impl Brick {
         if is_known {
             statement.page = self.page(call, survey, &mut statement.grants.0).ok();
         }
+        if waits == SURVEY_WAITS_MAX || !matches!(incoming.request, Request::Stat(_) | Request::Lookup(_)) {
+            return true;
+        }
+        let is_listing: bool = matches!(incoming.request, Request::Stat(_));
+        let table: &mut LeaseTable = &mut self.leases.table();
+        let mut refused: Vec<Gfid> =
+            statement.grants.0.iter().filter(|it| !it.is_leased).map(|it| it.gfid).collect();
+        refused.retain(|gfid| {
+            (is_listing || table.writer(gfid).is_none())
+                && table.recall(call.client.id, *gfid, Effect::Inspects)
+        });
+        !refused.last().is_some_and(|gfid| {
+            table.park(*gfid, ParkedCall { survey: Some((survey.clone(), waits + 1)), ..incoming.parked() })
+        })
     }
 
     fn page(

@@ -2,16 +2,17 @@
 
 mod writers;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
 use gluster_format::Gfid;
 use gluster_format::fop::Effect;
-use gluster_format::lease::{Deferred, Grant, KERNEL_CACHE_MAX, RECALL_TIMEOUT};
+use gluster_format::lease::{Deferred, Grant, KERNEL_CACHE_MAX, RECALL_TIMEOUT, Survey};
 use gluster_format::program::Callback;
 
 use super::TICK;
 use crate::{Client, ClientId, Upcall};
+pub use writers::RECOVERY;
 use writers::Writer;
 
 /// The maximum number of leases per client.
@@ -50,6 +51,8 @@ pub struct ParkedCall {
     pub xid: u32,
     pub call: Deferred<'static>,
     pub is_compound: bool,
+    /// The survey that the call waits for, and how often it has waited.
+    pub survey: Option<(Survey, u32)>,
 }
 
 #[derive(Debug, Default)]
@@ -67,6 +70,8 @@ pub struct LeaseTable {
     writers: BTreeMap<Gfid, Writer>,
     /// The mount of each connection that may get write delegations.
     mounts: HashMap<ClientId, u64>,
+    /// The mounts that had write delegations before the brick was restarted, and have not connected since.
+    awaited: BTreeSet<u64>,
     /// The inode and the client of each modifying or locking request in progress. There are only a few per
     /// serving thread.
     busy: Vec<(Gfid, ClientId)>,
@@ -189,6 +194,7 @@ impl LeaseTable {
             || self.busy.iter().any(|(busy, by)| *busy == gfid && *by != client)
             || self.lagging.get(&gfid).is_some_and(|(changer, _)| *changer != client)
             || self.writer(&gfid).is_some_and(|writer| writer != client)
+            || self.is_recovering()
             || self.parked.contains_key(&gfid);
         let leases = &mut self.usage.entry(client).or_default().leases;
         let holders = self.holders.get(&gfid).map_or(&[][..], Vec::as_slice);
@@ -235,7 +241,11 @@ impl LeaseTable {
             let is_slow: bool = self.now > since + TICK;
             self.contend(client, gfid, if is_slow { CONTENDED_RECALLS } else { 0 });
         }
-        let parked = self.parked.remove(&gfid).unwrap_or_default();
+        self.unpark(&gfid)
+    }
+
+    fn unpark(&mut self, gfid: &Gfid) -> Vec<ParkedCall> {
+        let parked = self.parked.remove(gfid).unwrap_or_default();
         for ParkedCall { client, call, .. } in &parked {
             self.usage.entry(client.id).and_modify(|usage| usage.parked_bytes -= call.call.len());
         }

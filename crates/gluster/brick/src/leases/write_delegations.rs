@@ -1,13 +1,15 @@
-//! Grants write delegations, and keeps other clients from reading a file whose holder may have buffered changes.
+//! Grants write delegations, and keeps other clients from reading an inode whose holder may have buffered changes.
 
-use gluster_format::dict::Value;
-use gluster_format::fop::{Effect, EntryPlus, Listing, PrePost, Reply, Request, Write};
+use gluster_format::dict::{Dict, Value};
+use gluster_format::fop::{Effect, EntryPlus, Lease, LeaseOf, Listing, PrePost, Reply, Request, Write};
 use gluster_format::xdr::{Reader, Xdr};
 use gluster_format::{Gfid, write_delegation};
+use rustix::io::{Errno, Result};
 
+use super::table::{LeaseTable, RECOVERY};
 use super::{Incoming, ParkedCall};
-use crate::outcome::Outcome;
-use crate::{Brick, Call, Client, PendingReply, Response};
+use crate::outcome::{Outcome, Success};
+use crate::{Brick, Call, Client, ClientId, PendingReply, Response};
 
 impl Brick {
     /// Makes a new connection that of `mount`, which lets it request write delegations. Returns those of the `wanted`
@@ -18,21 +20,27 @@ impl Brick {
         mount: u64,
         wanted: &[Gfid],
     ) -> (Vec<Gfid>, Vec<PendingReply>) {
+        let is_unlocked = |gfid: &Gfid| !self.locks.has_other_clients(gfid, client.id);
         let (reclaimed, parked): (Vec<Gfid>, Vec<ParkedCall>) =
-            self.leases.table().attach_mount(client.id, mount, wanted);
+            self.leases.table().attach_mount(client.id, mount, wanted, is_unlocked);
         (reclaimed, self.resume(parked))
     }
 
-    /// Whether an open connection of `mount` has write delegations. They cannot be reclaimed before it has closed,
-    /// because its calls could overtake those of the new one.
-    pub fn is_mount_writing(&self, mount: u64) -> bool {
-        self.leases.table().is_writing(mount)
+    /// The open connection of `mount` that has write delegations. They cannot be reclaimed before it has closed, because
+    /// its calls could overtake those of the new one.
+    pub fn writing_client(&self, mount: u64) -> Option<ClientId> {
+        self.leases.table().writing_client(mount)
+    }
+
+    pub(crate) fn is_writer(&self, client: ClientId, gfid: &Gfid) -> bool {
+        self.leases.table().writer(gfid) == Some(client)
     }
 
     /// Ends the write delegations that no mount has reclaimed in time. The server must call this periodically, and send
     /// the replies.
     pub fn expire_write_delegations(&self) -> Vec<PendingReply> {
         let parked: Vec<ParkedCall> = self.leases.table().end_grace();
+        self.record_writing_mounts();
         self.resume(parked)
     }
 
@@ -47,20 +55,62 @@ impl Brick {
             && request.xdata.contains(write_delegation::KEY)
             // A limit must stop the write that exceeds it.
             && !self.policy().quota.is_enforced
-            && self.leases.table().delegate_writes(call.client.id, request.gfid)
+            && self.delegate_writes(call.client.id, request.gfid)
         {
             done.xdata.push(write_delegation::KEY.as_bytes(), Value::Int(1));
         }
         outcome
     }
 
-    /// Suspends a request that reads or flushes a file to which another client has a write delegation.
+    fn delegate_writes(&self, client: ClientId, gfid: Gfid) -> bool {
+        let mount: Option<u64> = self.leases.table().delegate_writes(client, gfid);
+        mount.inspect(|mount| self.record_writing_mount(*mount)).is_some()
+    }
+
+    /// Grants a directory's write delegation. Fails with EOPNOTSUPP if the volume's options rule that out for all.
+    pub(crate) fn delegate_directory(&self, call: &Call<'_>, gfid: Gfid) -> Outcome<LeaseOf> {
+        if !self.policy().allows_deferral() {
+            return Err(Errno::OPNOTSUPP.into());
+        }
+        let has_acl: bool = self
+            .directory(&gfid)?
+            .object()
+            .xattr_names()?
+            .iter()
+            .any(|name| name.starts_with("system.posix_acl_"));
+        if has_acl || !self.delegate_writes(call.client.id, gfid) {
+            return Err(Errno::AGAIN.into());
+        }
+        Ok(Success::with_xdata(
+            LeaseOf::default(),
+            Dict::from_iter([(write_delegation::KEY.as_bytes(), Value::Int(1))]),
+        ))
+    }
+
+    /// Executes a deferred LEASE.
+    pub(super) fn claim_or_end_delegation(&self, client: ClientId, request: &Lease<'_>) -> Result<()> {
+        let table: &mut LeaseTable = &mut self.leases.table();
+        if !request.xdata.contains(write_delegation::KEY) {
+            table.end_write_delegation(client, &request.gfid);
+            return Ok(());
+        }
+        table.claim(client, request.gfid, !self.policy().allows_deferral()).then_some(()).ok_or(Errno::NOLCK)
+    }
+
+    /// Suspends a request that reads or flushes an inode for which another client has a write delegation, or may
+    /// reclaim one.
     pub(super) fn wait_for_writers(&self, incoming: &Incoming<'_>) -> Option<Response> {
-        if !self.leases.table().has_other_writers(incoming.call.client.id) {
-            return None;
+        {
+            let table: &mut LeaseTable = &mut self.leases.table();
+            if table.is_recovering() {
+                return Some(incoming.park(table, RECOVERY));
+            }
+            table.has_other_writers(incoming.call.client.id).then_some(())?;
         }
         let inodes: Vec<Gfid> = match incoming.request {
-            Request::Fsync(it) => vec![it.gfid],
+            Request::Fsync(it) | Request::FsyncDir(it) => vec![it.gfid],
+            Request::ReadDir(it) | Request::ReadDirP(it) => vec![it.gfid],
+            Request::OpenDir(it) => vec![it.gfid],
             Request::Seek(it) => vec![it.gfid],
             Request::Access(it) => vec![it.gfid],
             Request::FGetXattr(it) => vec![it.gfid],

@@ -1,15 +1,41 @@
-//! The operations that write-behind adds to a [`FileSystem`].
+//! The operations that write-behind and deferral add to a [`FileSystem`].
 
 use std::sync::Arc;
 
+use futures_util::future::join;
 use gluster_format::Gfid;
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
 use super::FileSystem;
+use crate::deferral::{self, ALL};
 use crate::{Buffer, Errno, Handle, Inode, SetAttributes, WriteFailure, write_behind};
 
+/// Keeps an inode's changes from being buffered or deferred until it is dropped.
+pub(super) type Exclusion<'a> = (deferral::Exclusion<'a>, write_behind::Exclusion<'a>);
+
 impl FileSystem {
+    /// Waits until the bricks have the inode's acknowledged changes, before an operation that changes it.
+    pub(super) async fn exclude(&self, gfid: Gfid) -> Exclusion<'_> {
+        (self.deferral.exclude(gfid).await, self.write_behind.exclude(gfid).await)
+    }
+
+    /// Like [`Self::exclude`], before an operation that only reads.
+    pub(super) async fn drain(&self, gfid: Gfid) {
+        self.deferral.drain(gfid).await;
+        self.write_behind.drain(gfid).await;
+    }
+
+    /// Waits until the bricks have an inode and its entries. This must precede a call of the [`crate::Volume`] about them.
+    pub async fn await_deferred(&self, inode: &Inode) {
+        self.deferral.drain(inode.gfid).await;
+    }
+
+    /// Like [`Self::await_deferred`], for all inodes.
+    pub async fn await_all_deferred(&self) {
+        self.deferral.drain(ALL).await;
+    }
+
     /// Like [`Self::write`], but may return before the bricks have the data. The times and the block count in the result
     /// are then outdated.
     ///
@@ -22,6 +48,10 @@ impl FileSystem {
         offset: u64,
         bytes: &[u8],
     ) -> Result<Iatt, Errno> {
+        if let Some(file) = self.deferral.write(caller, handle, offset, bytes) {
+            return Ok(file);
+        }
+        self.await_deferred(&handle.inode).await;
         match self.write_behind.write(caller, handle, offset, bytes).await? {
             Some(expected) => Ok(expected),
             None => Box::pin(self.write(caller, handle, offset, bytes)).await,
@@ -36,34 +66,44 @@ impl FileSystem {
         inode: &Arc<Inode>,
         changes: &SetAttributes,
     ) -> Option<Iatt> {
-        self.write_behind.set_attributes(caller, inode, changes)
+        (!self.deferral.is_pending(&inode.gfid))
+            .then(|| self.write_behind.set_attributes(caller, inode, changes))?
     }
 
-    /// Flushes all buffered changes and buffers no more, before a graph switch or an upgrade.
+    /// Flushes all buffered changes and buffers no more, before a graph switch, an upgrade or an unmount.
     pub async fn stop_buffering(&self) {
-        self.write_behind.stop().await;
+        join(self.deferral.stop(), self.write_behind.stop()).await;
+        self.volume.subvolumes().iter().for_each(|set| set.end_write_delegations());
     }
 
     pub fn resume_buffering(&self) {
         self.write_behind.resume();
+        self.deferral.resume();
     }
 
     /// Completes the changes that a dead process had buffered, before any other operation. The caller must report the
     /// failures once it has reopened that process's files.
-    pub async fn replay(&self, inherited: Vec<Box<dyn Buffer>>) -> Vec<Arc<WriteFailure>> {
-        write_behind::replay(&self.volume, inherited).await
+    pub async fn replay(&self, mut inherited: Vec<Box<dyn Buffer>>) -> Vec<Arc<WriteFailure>> {
+        join(self.deferral.replay(&mut inherited), write_behind::replay(&self.volume, inherited)).await.1
     }
 
-    /// Looks a name up again if it belongs to a file that had buffered changes at the start.
+    /// Looks a name up again if it belongs to an inode that may have had buffered changes at the start.
     pub(super) async fn lookup_drained(
         &self,
         caller: &Caller<'_>,
         parent: &Inode,
         name: &[u8],
     ) -> Result<(Arc<Inode>, Iatt), Errno> {
+        if let Some(known) = self.deferral.lookup(parent.gfid, name).await {
+            return known;
+        }
+        let was_deferring: bool = self.deferral.is_pending(&ALL);
         let mut buffered: Vec<Gfid> = self.write_behind.buffered_files();
         loop {
-            let found: (Arc<Inode>, Iatt) = self.volume.lookup(caller, parent, name).await?;
+            let found: (Arc<Inode>, Iatt) = Box::pin(self.volume.lookup(caller, parent, name)).await?;
+            if was_deferring && found.0.is_directory() {
+                return Box::pin(self.attributes(caller, &found.0)).await.map(|current| (found.0, current));
+            }
             let Some(at) = buffered.iter().position(|gfid| *gfid == found.0.gfid) else { return Ok(found) };
             self.write_behind.drain(buffered.swap_remove(at)).await;
         }

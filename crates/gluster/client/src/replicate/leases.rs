@@ -4,11 +4,19 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use gluster_format::Gfid;
+use gluster_format::dict::Value;
+use gluster_format::lease::Facts;
 use gluster_format::rpc::Caller;
 
-use super::Replicate;
+use super::{DIRTY, Replicate};
 use crate::inode::Inode;
+use crate::layout::LINK;
 use crate::session::{CachedDirEntry, CompoundPurpose, LeaseCoverage, LogicalTime, Session};
+
+/// A brick reports no facts of an inode whose changelog blames another brick.
+fn is_clean(facts: &Facts<'_>) -> bool {
+    facts.xattrs.get(DIRTY).and_then(Value::as_bytes).is_none_or(|mark| mark.iter().all(|byte| *byte == 0))
+}
 
 impl Replicate {
     pub(super) fn with_session<T>(
@@ -22,11 +30,43 @@ impl Replicate {
         seen
     }
 
+    /// Whether all bricks are connected with leases, and their sessions pass `check`.
+    pub(super) fn all_sessions(&self, check: impl Fn(&mut Session, Duration) -> bool) -> bool {
+        self.all()
+            .iter()
+            .all(|member| self.with_session(member, |it, now| Some(check(it, now))) == Some(true))
+    }
+
+    pub(super) fn for_each_session(&self, mut act: impl FnMut(&mut Session, Duration)) {
+        self.bricks.iter().for_each(|brick| self.transport.with_session(brick.number, &mut act));
+    }
+
+    /// What a name in a delegated directory refers to, if all bricks are known to agree.
+    pub fn cached_name(&self, directory: &Gfid, name: &[u8]) -> Option<Option<Gfid>> {
+        let on = |member: usize| self.with_session(member, |it, _| it.cached_name(directory, name));
+        on(0).filter(|first| (1..self.bricks.len()).all(|member| on(member) == Some(*first)))
+    }
+
+    pub fn has_only_names(&self, directory: &Gfid, accept: &dyn Fn(&[u8]) -> bool) -> bool {
+        self.all_sessions(|it, _| it.has_only_names(directory, accept))
+    }
+
+    /// Whether all bricks are known to have the inode, with clean changelogs.
+    pub fn is_healthy(&self, gfid: &Gfid) -> bool {
+        self.all_sessions(|it, _| it.cached_facts(gfid).is_some_and(|facts| is_clean(&facts)))
+    }
+
+    /// Whether a file is known to be healthy, to have one name, and to be no part of a migration.
+    pub fn has_one_name(&self, gfid: &Gfid) -> bool {
+        let is_simple = |facts: Facts<'_>| {
+            is_clean(&facts) && facts.attributes.nlink == 1 && !facts.xattrs.contains(LINK)
+        };
+        self.all_sessions(|it, _| it.cached_facts(gfid).is_some_and(is_simple))
+    }
+
     /// Makes the next lookup of a directory reach the bricks. No lease is recalled for a change made directly on a disk.
     pub fn forget_attributes(&self, directory: &Gfid) {
-        for brick in &self.bricks {
-            self.transport.with_session(brick.number, &mut |session, _| session.forget_attributes(directory));
-        }
+        self.for_each_session(|session, _| session.forget_attributes(directory));
     }
 
     /// Whether every connected brick has negotiated leases.
@@ -36,9 +76,7 @@ impl Replicate {
 
     /// Whether all bricks are connected, and can postpone the flush of an RMDIR until the name is reused.
     pub fn flushes_on_reuse(&self) -> bool {
-        self.all()
-            .iter()
-            .all(|member| self.with_session(member, |it, _| Some(it.flushes_on_reuse())) == Some(true))
+        self.all_sessions(|it, _| it.flushes_on_reuse())
     }
 
     /// Whether every brick that grants leases has held one on `gfid` for this client without interruption
@@ -50,9 +88,7 @@ impl Replicate {
 
     /// Whether the leases of all bricks prove that the inode has not changed after `since`.
     pub fn is_unchanged_since(&self, gfid: &Gfid, since: LogicalTime) -> bool {
-        self.all().iter().all(|member| {
-            self.with_session(member, |it, now| Some(it.is_unchanged_since(now, gfid, since))) == Some(true)
-        })
+        self.all_sessions(|it, now| it.is_unchanged_since(now, gfid, since))
     }
 
     /// Prefetches a directory's entries into each connected brick's session cache, as far as the bricks

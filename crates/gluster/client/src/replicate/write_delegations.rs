@@ -1,11 +1,12 @@
-//! A file's write delegations on all bricks of a replica set.
+//! An inode's write delegations on all bricks of a replica set.
 //!
-//! *Invariant:* while a file has buffered changes, this client locks and changes it only on the bricks that have kept
+//! *Invariant:* while an inode has buffered changes, this client locks and changes it only on the bricks that have kept
 //! the delegation. On any other brick, a later change of another client could be overwritten. That client could also
 //! hold a lock there while it waits for the delegation.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use gluster_format::Gfid;
 use gluster_format::fop::{Effect, Request};
@@ -13,37 +14,74 @@ use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
 use super::Replicate;
-use crate::CompoundPurpose;
+use crate::session::delegation_request;
+use crate::{CompoundPurpose, Errno};
 
-/// The files that have buffered changes.
+/// The inodes that have buffered changes.
 #[derive(Debug, Default)]
-pub(super) struct PinnedFiles(Mutex<BTreeSet<Gfid>>);
+pub(super) struct PinnedInodes(Mutex<BTreeSet<Gfid>>);
 
 impl Replicate {
-    fn pinned_files(&self) -> MutexGuard<'_, BTreeSet<Gfid>> {
+    fn pinned_inodes(&self) -> MutexGuard<'_, BTreeSet<Gfid>> {
         self.pinned.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Makes the next write to the file request a write delegation from each brick.
     pub fn want_write_delegation(&self, gfid: Gfid) {
-        for brick in &self.bricks {
-            self.transport
-                .with_session(brick.number, &mut |session, now| session.want_write_delegation(now, gfid));
+        self.for_each_session(|session, now| session.want_write_delegation(now, gfid));
+    }
+
+    pub fn may_request_delegation(&self, gfid: &Gfid) -> bool {
+        self.all_sessions(|session, _| session.may_request_delegation(gfid))
+    }
+
+    /// Gets a directory's write delegation from all bricks.
+    pub async fn request_delegation(&self, gfid: Gfid) -> Result<(), Errno> {
+        if self.has_write_delegation(&gfid) {
+            return Ok(());
         }
+        self.call(self.all(), &Caller::default(), &[], |_| delegation_request(gfid))
+            .await
+            .errors()
+            .next()
+            .map_or(Ok(()), Err)
+    }
+
+    pub fn claim(&self, gfid: Gfid) {
+        self.for_each_session(|session, now| session.claim(now, gfid));
+    }
+
+    pub fn has_write_delegation(&self, gfid: &Gfid) -> bool {
+        self.all_sessions(|session, now| session.may_buffer(now, gfid))
+    }
+
+    /// Like [`Self::pin`], right after [`Self::has_write_delegation`].
+    pub fn pin_granted(&self, gfid: Gfid) {
+        self.for_each_session(|session, now| session.pin_granted(now, &gfid));
+        self.confine(gfid);
+    }
+
+    pub fn pinned(&self) -> Vec<Gfid> {
+        self.pinned_inodes().iter().copied().collect()
+    }
+
+    /// Whether no brick has been disconnected since the inode was pinned.
+    pub fn is_undisturbed(&self, gfid: &Gfid) -> bool {
+        self.all_sessions(|session, _| session.is_undisturbed(gfid))
     }
 
     pub fn end_write_delegation(&self, gfid: Gfid) {
-        for brick in &self.bricks {
-            self.transport.with_session(brick.number, &mut |session, _| session.end_write_delegation(gfid));
-        }
+        self.for_each_session(|session, _| session.end_write_delegation(gfid));
+    }
+
+    /// Gives up all that are not pinned, so that no other client waits for them after this one has gone.
+    pub fn end_write_delegations(&self) {
+        self.for_each_session(|session, _| session.end_idle_write_delegations(Duration::MAX));
     }
 
     /// Whether another change may be added to the buffered ones.
     pub fn may_buffer_more(&self, gfid: &Gfid) -> bool {
-        self.all().iter().all(|member| {
-            self.with_session(member, |it, now| Some(it.is_pinned(gfid) && it.may_buffer(now, gfid)))
-                == Some(true)
-        })
+        self.all_sessions(|it, now| it.is_pinned(gfid) && it.may_buffer(now, gfid))
     }
 
     /// Keeps all bricks' write delegations until [`Self::unpin`], and returns the file's attributes.
@@ -63,15 +101,15 @@ impl Replicate {
 
     /// Restricts the file's locks and changes to the bricks whose delegation is pinned.
     pub fn confine(&self, gfid: Gfid) {
-        self.pinned_files().insert(gfid);
+        self.pinned_inodes().insert(gfid);
     }
 
     fn is_confined(&self, gfid: &Gfid) -> bool {
-        self.pinned_files().contains(gfid)
+        self.pinned_inodes().contains(gfid)
     }
 
     pub fn unpin(&self, gfid: &Gfid) {
-        self.pinned_files().remove(gfid);
+        self.pinned_inodes().remove(gfid);
         for (member, brick) in self.bricks.iter().enumerate() {
             if self.with_session(member, |session, _| Some(session.unpin(gfid))) == Some(true) {
                 drop(self.transport.call_session(brick.number, &Caller::default(), CompoundPurpose::Renewal));

@@ -4,6 +4,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use gluster_format::Gfid;
+use rustc_hash::FxHashMap;
 
 /// A logical timestamp that orders events across all sessions of this process.
 #[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
@@ -17,7 +18,7 @@ impl LogicalTime {
     }
 }
 
-/// Records the latest changes and lease recalls for all inodes whose gfids end in the same byte, to detect
+/// Records the latest changes and lease recalls for all inodes whose gfids end in the same bits, to detect
 /// replies that are outdated on arrival. Inodes are grouped because a call does not know in advance which
 /// ones it will access, so a table by gfid could never drop an entry. A collision only keeps an occasional
 /// valid reply from being cached.
@@ -35,14 +36,21 @@ pub(super) struct Slot {
     pub uncovered: LogicalTime,
 }
 
-/// The recent changes and lease recalls on inodes, grouped into 256 slots by gfid. Used to detect replies
+/// The recent changes and lease recalls on inodes, grouped into slots by gfid. Used to detect replies
 /// that are outdated on arrival.
 #[derive(Debug)]
-pub(super) struct ActivityTable(Box<[Slot; 256]>);
+pub(super) struct ActivityTable(Box<[Slot]>);
+
+/// Several times the number of changes that a mount has in flight.
+const SLOTS: usize = 2048;
+
+fn position(gfid: &Gfid) -> usize {
+    usize::from(u16::from_be_bytes([gfid[14], gfid[15]])) % SLOTS
+}
 
 impl Default for ActivityTable {
     fn default() -> Self {
-        Self(Box::new([Slot::default(); 256]))
+        Self(vec![Slot::default(); SLOTS].into())
     }
 }
 
@@ -50,13 +58,13 @@ impl std::ops::Index<&Gfid> for ActivityTable {
     type Output = Slot;
 
     fn index(&self, gfid: &Gfid) -> &Slot {
-        &self.0[usize::from(gfid[15])]
+        &self.0[position(gfid)]
     }
 }
 
 impl std::ops::IndexMut<&Gfid> for ActivityTable {
     fn index_mut(&mut self, gfid: &Gfid) -> &mut Slot {
-        &mut self.0[usize::from(gfid[15])]
+        &mut self.0[position(gfid)]
     }
 }
 
@@ -65,5 +73,33 @@ impl Slot {
     /// reply to a call sent then is still current.
     pub fn is_quiet_since(&self, sent: LogicalTime) -> bool {
         self.changing == 0 && self.changed < sent && self.ended < sent
+    }
+}
+
+/// This client's calls in flight that change a name. Calls on other names of the directory do not outdate their replies.
+#[derive(Debug, Default)]
+pub(super) struct NameChanges(FxHashMap<(Gfid, Vec<u8>), NameChange>);
+
+#[derive(Debug, Default)]
+struct NameChange {
+    begun: u32,
+    ended: u32,
+}
+
+impl NameChanges {
+    pub fn begin(&mut self, name: &(Gfid, Vec<u8>)) {
+        let it: &mut NameChange = self.0.entry(name.clone()).or_default();
+        it.begun = it.begun.wrapping_add(1);
+    }
+
+    /// Returns whether the call was the only one on the name while it was in flight.
+    pub fn end(&mut self, name: &(Gfid, Vec<u8>)) -> bool {
+        let Some(it) = self.0.get_mut(name) else { return false };
+        it.ended = it.ended.wrapping_add(1);
+        it.ended == it.begun && self.0.remove(name).is_some_and(|it| it.begun == 1)
+    }
+
+    pub fn contains(&self, directory: &Gfid, name: &[u8]) -> bool {
+        !self.0.is_empty() && self.0.contains_key(&(*directory, name.to_vec()))
     }
 }

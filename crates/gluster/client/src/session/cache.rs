@@ -3,18 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::FXattrOp;
 use gluster_format::iatt::Iatt;
 use gluster_format::lease::{Facts, Grant, KERNEL_CACHE_MAX, Statement, Survey};
 use gluster_format::rpc::Caller;
 use gluster_format::xdr::{Reader, Xdr};
-use gluster_format::{Gfid, ROOT, brick};
 use lru::LruCache;
 use rustc_hash::FxBuildHasher;
 
-use super::activity::{ActivityTable, LogicalTime};
-use super::names::Names;
+use super::activity::{ActivityTable, LogicalTime, NameChanges};
+use super::names::{Names, is_plain_name};
 use super::{InFlightCall, LeaseCoverage};
 use crate::layout::LINK;
 use crate::replicate::DIRTY;
@@ -31,9 +31,6 @@ const NAMES_PER_PAGE: u32 = 2048;
 
 /// The lease on a larger file is kept until it is recalled, because the kernel's pages go with it.
 const CHEAP_BYTES_MAX: u64 = 1 << 20;
-
-/// The longest file name (`NAME_MAX`).
-const NAME_BYTES_MAX: usize = 255;
 
 /// A cached directory entry of one brick, with its inode's attributes.
 #[derive(Clone, Debug, PartialEq)]
@@ -83,6 +80,7 @@ pub(super) struct Cache {
     bytes: usize,
     pub bytes_max: usize,
     activity: ActivityTable,
+    name_changes: NameChanges,
     /// Leases that the brick has recalled and that are not returned yet.
     recalled: BTreeSet<Gfid>,
     /// Leases that were evicted or unusable but are not returned yet, with the time at which they were
@@ -97,6 +95,7 @@ impl Default for Cache {
             bytes: 0,
             bytes_max: 16 << 20,
             activity: ActivityTable::default(),
+            name_changes: NameChanges::default(),
             recalled: BTreeSet::new(),
             dropped: BTreeMap::new(),
         }
@@ -131,10 +130,28 @@ impl Cache {
     /// Resolves a name from the cache. `Some(None)` means that the name is known not to exist; `None` is a
     /// cache miss.
     pub fn name(&mut self, caller: &Caller<'_>, directory: &Gfid, name: &[u8]) -> Option<Option<Gfid>> {
-        let is_refused =
-            name.len() > NAME_BYTES_MAX || *directory == ROOT && name == brick::INTERNAL_DIR.as_bytes();
-        self.facts_for(caller, directory).filter(|_| !is_refused && !matches!(name, b"." | b".."))?;
-        self.leases.peek(directory)?.names.as_ref()?.get(name)
+        self.facts_for(caller, directory).filter(|_| is_plain_name(directory, name))?;
+        self.names(directory)?.get(name)
+    }
+
+    pub fn names(&self, directory: &Gfid) -> Option<&Names> {
+        self.leases.peek(directory)?.names.as_deref()
+    }
+
+    /// Like [`Self::name`], but also while other names are being changed, and without regard to permissions.
+    pub fn steady_name(&self, directory: &Gfid, name: &[u8]) -> Option<Option<Gfid>> {
+        self.names(directory)?.get(name).filter(|_| !self.name_changes.contains(directory, name))
+    }
+
+    pub fn is_leased(&self, gfid: &Gfid) -> bool {
+        self.leases.contains(gfid)
+    }
+
+    /// Takes the lease on a gfid that no other client knows yet.
+    pub fn claim(&mut self, gfid: Gfid) {
+        self.remove(&gfid);
+        self.leases.put(gfid, Lease { is_delegated: true, ..Lease::default() });
+        self.bytes += LEASE_BYTES;
     }
 
     pub fn listing(&mut self, caller: &Caller<'_>, directory: &Gfid) -> Option<Vec<CachedDirEntry>> {
@@ -220,6 +237,7 @@ impl Cache {
         let named =
             |(directory, name): &(Gfid, Vec<u8>)| self.leases.peek(directory)?.names.as_ref()?.get(name)?;
         sent.inodes.extend(sent.names.iter().filter_map(named));
+        sent.names.iter().for_each(|name| self.name_changes.begin(name));
         for gfid in sent.inodes.iter().filter(|_| sent.is_change) {
             self.activity[gfid].changing += 1;
         }
@@ -242,19 +260,22 @@ impl Cache {
         let is_steady =
             page.as_ref().is_none_or(|page| self.activity[&page.directory].is_quiet_since(sent.moment));
         grants.0.iter().for_each(|grant| self.accept(now, sent.moment, grant, is_steady));
-        let is_stated = |cache: &Self, directory: &Gfid| {
-            let grant = grants.0.iter().find(|grant| grant.gfid == *directory);
-            grant.is_some_and(|grant| grant.is_leased)
-                && cache.activity[directory].is_quiet_since(sent.moment)
+        let is_leased = |directory: &Gfid| {
+            grants.0.iter().find(|grant| grant.gfid == *directory).is_some_and(|grant| grant.is_leased)
         };
-        for (directory, name) in &sent.names {
-            if !is_stated(self, directory)
-                || !names.0.iter().any(|it| (&it.directory, &*it.name) == (directory, name))
-            {
-                self.edit(directory, |lease| lease.names().invalidate(name));
+        let is_stated = |cache: &Self, directory: &Gfid| {
+            is_leased(directory) && cache.activity[directory].is_quiet_since(sent.moment)
+        };
+        for entry @ (directory, name) in &sent.names {
+            let is_current: bool = self.name_changes.end(entry)
+                && is_leased(directory)
+                && self.activity[directory].ended < sent.moment;
+            match names.0.iter().find(|it| is_current && (&it.directory, &*it.name) == (directory, name)) {
+                Some(binding) => self.edit(directory, |lease| lease.names().set(name, binding.gfid)),
+                None => self.edit(directory, |lease| lease.names().invalidate(name)),
             }
         }
-        for binding in &names.0 {
+        for binding in names.0.iter().filter(|_| !sent.is_change) {
             if is_stated(self, &binding.directory) {
                 self.edit(&binding.directory, |lease| lease.names().set(&binding.name, binding.gfid));
             }

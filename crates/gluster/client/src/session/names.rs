@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use gluster_format::Gfid;
 use gluster_format::lease::Page;
+use gluster_format::{Gfid, ROOT, brick};
 
 /// Estimated memory overhead of a cached name, in addition to its bytes.
 const NAME_BYTES: usize = 96;
@@ -11,6 +11,16 @@ const NAME_BYTES: usize = 96;
 /// The client stops prefetching a directory's entries from a brick at this many, because more would delay the
 /// start of a listing too long.
 const SURVEYED_MAX: usize = 32 << 10;
+
+/// The longest file name (`NAME_MAX`).
+const NAME_BYTES_MAX: usize = 255;
+
+/// Whether a brick treats a name like any other.
+pub(crate) fn is_plain_name(directory: &Gfid, name: &[u8]) -> bool {
+    name.len() <= NAME_BYTES_MAX
+        && !matches!(name, b"." | b"..")
+        && (*directory != ROOT || name != brick::INTERNAL_DIR.as_bytes())
+}
 
 /// The positive and negative entries cached for one directory.
 #[derive(Debug, Default)]

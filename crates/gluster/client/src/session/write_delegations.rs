@@ -1,10 +1,10 @@
-//! A session's write delegations. While a file has buffered changes, its delegation is *pinned*, and the return of
+//! A session's write delegations. While an inode has buffered changes, its delegation is *pinned*, and the return of
 //! its lease is postponed.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use gluster_format::dict::Value;
+use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{Lease, Reply, Request, Write};
 use gluster_format::iatt::Iatt;
 use gluster_format::lease::Deferred;
@@ -14,7 +14,7 @@ use gluster_format::{Gfid, write_delegation};
 use super::{LeaseCoverage, LogicalTime, Session};
 use crate::transport::RawReply;
 
-/// An unused write delegation is given up after this time, because other clients would wait for it if this one died.
+/// An unused write delegation is given up after twice this time, because other clients would wait for it if this one died.
 const IDLE_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
@@ -37,8 +37,13 @@ impl WriteDelegations {
         self.0.is_empty()
     }
 
-    /// Adds the request for a wanted delegation to a WRITE.
-    pub fn add_request<'a>(&mut self, request: &Request<'a>) -> Option<(Gfid, Request<'a>)> {
+    /// Adds the request for a wanted delegation to a WRITE, and notes that of a LEASE.
+    pub fn add_request<'a>(&mut self, now: Duration, request: &Request<'a>) -> Option<(Gfid, Request<'a>)> {
+        if let Request::Lease(lease) = request {
+            let delegation: &mut Delegation = self.0.entry(lease.gfid).or_default();
+            (delegation.requests, delegation.used_at) = (delegation.requests + 1, now);
+            return Some((lease.gfid, request.clone()));
+        }
         let Request::Write(write) = request else { return None };
         self.0.get_mut(&write.gfid).filter(|it| !it.is_granted && !it.is_pinned)?.requests += 1;
         let mut write: Write<'a> = write.clone();
@@ -54,6 +59,11 @@ impl WriteDelegations {
     }
 }
 
+pub(crate) fn delegation_request(gfid: Gfid) -> Request<'static> {
+    let xdata: Dict<'static> = Dict::from_iter([(write_delegation::KEY.as_bytes(), Value::Int(1))]);
+    Request::Lease(Lease { gfid, xdata, ..Lease::default() })
+}
+
 impl Session {
     /// Pins the delegations that the brick has handed over in SETVOLUME. They count as recalled.
     #[must_use]
@@ -67,21 +77,51 @@ impl Session {
         self
     }
 
-    /// Returns the reclaimed delegations that are left after the replay of their changes.
-    pub fn end_reclaim(&mut self) {
-        let left: Vec<Gfid> =
-            self.writes.0.iter().filter(|(_, it)| it.is_reclaimed).map(|(gfid, _)| *gfid).collect();
+    /// Returns the reclaimed delegations that are no longer `needed`.
+    pub fn end_reclaim(&mut self, needed: &[Gfid]) {
+        let left: Vec<Gfid> = self
+            .writes
+            .0
+            .iter()
+            .filter(|(gfid, it)| it.is_reclaimed && !needed.contains(gfid))
+            .map(|(gfid, _)| *gfid)
+            .collect();
         left.iter().for_each(|gfid| _ = self.unpin(gfid));
+    }
+
+    /// Whether the inode is leased, and the brick can grant another write delegation.
+    pub(crate) fn may_request_delegation(&self, gfid: &Gfid) -> bool {
+        self.revision >= 2
+            && self.writes.0.len() < write_delegation::DELEGATIONS_MAX
+            && self.cache.is_leased(gfid)
+    }
+
+    /// Takes the write delegation of an inode that this client is about to create. The next call tells the brick.
+    pub(crate) fn claim(&mut self, now: Duration, gfid: Gfid) {
+        self.cache.claim(gfid);
+        self.writes.0.insert(gfid, Delegation { is_granted: true, used_at: now, ..Delegation::default() });
+        self.deferred.push(Deferred::new(&Caller::default(), &delegation_request(gfid), &[]));
+    }
+
+    pub(crate) fn pin_granted(&mut self, now: Duration, gfid: &Gfid) {
+        if let Some(delegation) = self.writes.0.get_mut(gfid).filter(|it| it.is_granted) {
+            (delegation.is_pinned, delegation.used_at) = (true, now);
+        }
+    }
+
+    /// Whether the delegation has been pinned on this connection from the start.
+    pub(crate) fn is_undisturbed(&self, gfid: &Gfid) -> bool {
+        self.writes.0.get(gfid).is_some_and(|it| it.is_pinned && !it.is_reclaimed)
     }
 
     /// Makes the next WRITE to the file request a write delegation.
     pub(crate) fn want_write_delegation(&mut self, now: Duration, gfid: Gfid) {
-        if self.revision >= 2 && self.cache.is_delegated(&gfid) {
+        if self.may_request_delegation(&gfid) && self.cache.is_delegated(&gfid) {
             self.writes.0.entry(gfid).or_default().used_at = now;
         }
     }
 
-    /// Handles the reply to a WRITE that has requested a delegation. A recall may have overtaken it.
+    /// Handles the reply to a call that has requested a delegation. A recall may have overtaken it.
     pub(super) fn receive_write_delegation(&mut self, gfid: &Gfid, sent: LogicalTime, reply: &RawReply) {
         let is_granted: bool = matches!(self.coverage(gfid, sent), LeaseCoverage::Until(_))
             && reply.decode::<Reply<'_, ()>>().is_ok_and(|(it, _)| it.xdata.contains(write_delegation::KEY));
@@ -93,8 +133,13 @@ impl Session {
 
     /// Whether a change of the file may be buffered now.
     pub(crate) fn may_buffer(&self, now: Duration, gfid: &Gfid) -> bool {
+        // The margin keeps a renewal on another thread from ending the delegation before it is pinned.
         now < self.valid_until
-            && self.writes.0.get(gfid).is_some_and(|it| it.is_granted)
+            && self
+                .writes
+                .0
+                .get(gfid)
+                .is_some_and(|it| it.is_granted && (it.is_pinned || now < it.used_at + IDLE_MAX))
             && self.cache.is_delegated(gfid)
     }
 
@@ -102,8 +147,7 @@ impl Session {
     pub(crate) fn pin(&mut self, now: Duration, gfid: &Gfid) -> Option<Iatt> {
         self.may_buffer(now, gfid).then_some(())?;
         let attributes: Iatt = self.cache.facts(gfid)?.attributes;
-        let delegation: &mut Delegation = self.writes.0.get_mut(gfid)?;
-        (delegation.is_pinned, delegation.used_at) = (true, now);
+        self.pin_granted(now, gfid);
         Some(attributes)
     }
 
@@ -132,12 +176,12 @@ impl Session {
         }
     }
 
-    pub(super) fn end_idle_write_delegations(&mut self, now: Duration) {
+    pub(crate) fn end_idle_write_delegations(&mut self, now: Duration) {
         let idle: Vec<Gfid> = self
             .writes
             .0
             .iter()
-            .filter(|(_, it)| now > it.used_at + IDLE_MAX)
+            .filter(|(_, it)| now > it.used_at + 2 * IDLE_MAX)
             .map(|(gfid, _)| *gfid)
             .collect();
         idle.into_iter().for_each(|gfid| self.end_write_delegation(gfid));

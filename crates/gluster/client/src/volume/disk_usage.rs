@@ -18,6 +18,8 @@ use crate::layout::Layout;
 /// subvolume that fills this fast would reach its `min-free-disk` limit.
 const FILL_BYTES_PER_S: u64 = 256 << 20;
 const FILL_INODES_PER_S: u64 = 10_000;
+const AMPLE_BYTES: u64 = 64 << 20;
+const AMPLE_INODES: u64 = 4096;
 const CACHE_MIN_S: u64 = 1;
 const CACHE_MAX_S: u64 = 60;
 
@@ -66,6 +68,13 @@ impl Volume {
         usages
     }
 
+    /// Whether every subvolume has much more room than a mount's deferred operations can take.
+    pub(crate) async fn has_ample_space(&self) -> bool {
+        self.usages().await.iter().all(|usage| {
+            usage.is_some_and(|it| it.spare_bytes > AMPLE_BYTES && it.spare_inodes > AMPLE_INODES)
+        })
+    }
+
     pub(super) async fn measure(&self, at: usize) -> Option<Usage> {
         let subvolume = &self.subvolumes[at];
         // A limit on the root is the same on every subvolume, and says nothing about their disks.
@@ -97,7 +106,7 @@ impl Volume {
 
     /// Chooses the subvolume for a new file: the one that NUFA prefers if that is usable, and otherwise as
     /// [`Self::placement`].
-    pub(super) async fn placement_of_new(&self, layout: &Layout, hashed: usize) -> usize {
+    pub(crate) async fn placement_of_new(&self, layout: &Layout, hashed: usize) -> usize {
         let is_local =
             |at: &usize| self.brick_numbers(*at).into_iter().any(|brick| self.transport.is_local(brick));
         let preferred: Option<usize> = match self.options.preference {

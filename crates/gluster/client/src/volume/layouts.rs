@@ -25,7 +25,7 @@ const DEPTH_MAX: usize = 2048;
 impl Volume {
     /// A directory's path from the cached names, with `child` appended. An unknown ancestor is written as
     /// `<gfid:…>`, as upstream does.
-    pub(super) fn path(&self, mut gfid: Gfid, child: Option<&[u8]>) -> Vec<u8> {
+    pub(crate) fn path(&self, mut gfid: Gfid, child: Option<&[u8]>) -> Vec<u8> {
         let mut names: Vec<Vec<u8>> = child.into_iter().map(<[u8]>::to_vec).collect();
         while gfid != ROOT && names.len() < DEPTH_MAX {
             let Some((parent, name)) = self.inodes.find(&gfid).and_then(|inode| inode.name()) else { break };
@@ -80,7 +80,7 @@ impl Volume {
     }
 
     /// The layout of a directory that is being created. It has no misplaced names, so it is committed from the start.
-    pub(super) async fn child_layout(
+    pub(crate) async fn child_layout(
         &self,
         gfid: Gfid,
         (parent, name): (Gfid, &[u8]),

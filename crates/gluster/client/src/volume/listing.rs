@@ -62,6 +62,10 @@ pub struct DirStream {
 }
 
 impl DirStream {
+    pub(crate) fn directory(&self) -> Gfid {
+        self.directory.gfid
+    }
+
     /// Leaves the entry `name` out of the listing.
     pub(crate) fn hiding(self, name: &'static [u8]) -> Self {
         Self { hidden: Some(name), ..self }

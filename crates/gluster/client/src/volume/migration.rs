@@ -206,7 +206,7 @@ impl Volume {
     }
 
     /// Returns GlusterFS anonymous fds, which need no OPEN call, for every brick of subvolume `at`.
-    fn anonymous_fds(&self, at: usize) -> Fds {
+    pub(super) fn anonymous_fds(&self, at: usize) -> Fds {
         Fds::new(at, vec![ANONYMOUS_FD; self.subvolumes[at].replica_count()])
     }
 

@@ -123,13 +123,7 @@ impl Change {
     fn attributes_after(&self, earlier: SetAttributes) -> SetAttributes {
         let BufferHeader { mode, uid, gid, atime, mtime, .. } = &self.header;
         let [atime, mtime] = [atime, mtime].map(|time| time.as_ref().map(|time| (time.s, time.nsec)));
-        SetAttributes {
-            mode: mode.or(earlier.mode),
-            uid: uid.or(earlier.uid),
-            gid: gid.or(earlier.gid),
-            atime: atime.or(earlier.atime),
-            mtime: mtime.or(earlier.mtime),
-        }
+        SetAttributes { mode: *mode, uid: *uid, gid: *gid, atime, mtime }.after(earlier)
     }
 }
 

@@ -15,7 +15,8 @@ use crate::{Errno, Handle};
 pub struct WriteFailure {
     gfid: Gfid,
     errno: Errno,
-    record: Box<dyn Buffer>,
+    /// Absent if the file was never created, so that the next process cannot open it.
+    record: Option<Box<dyn Buffer>>,
 }
 
 impl fmt::Debug for WriteFailure {
@@ -33,7 +34,7 @@ impl WriteFailure {
         let mut buffers: Vec<Box<dyn Buffer>> = changes.into_iter().map(Change::into_buffer).collect();
         // The newest comes first, so that a replay never skips a change.
         buffers.iter_mut().rev().for_each(|buffer| buffer.set_failure(errno));
-        let record: Box<dyn Buffer> = buffers.pop()?;
+        let record: Option<Box<dyn Buffer>> = buffers.pop();
         buffers.into_iter().for_each(Buffer::discard);
         Some(Arc::new(Self { gfid, errno, record }))
     }
@@ -51,8 +52,8 @@ impl WriteFailure {
 
     /// Drops a reference. The last one frees the buffer.
     pub fn release(self: Arc<Self>) {
-        if let Some(last) = Arc::into_inner(self) {
-            last.record.discard();
+        if let Some(record) = Arc::into_inner(self).and_then(|last| last.record) {
+            record.discard();
         }
     }
 }
@@ -77,6 +78,13 @@ impl WriterState {
 
     pub(super) fn replace_pid(&self, pid: Option<i32>) -> Option<i32> {
         std::mem::replace(&mut locked(&self.0).pid, pid)
+    }
+
+    /// Reports that the deferred creation of the file has failed.
+    pub fn fail(&self, gfid: Gfid, errno: Errno) {
+        let state: &mut State = &mut locked(&self.0);
+        (state.failure, state.fails_next_write) =
+            (Some(Arc::new(WriteFailure { gfid, errno, record: None })), true);
     }
 
     /// Fails once after each failure, so that a writer can go on when a full disk has been cleared.

@@ -78,7 +78,9 @@ impl Queue {
             let is_streaming: bool = self.bytes >= AGGREGATE_BYTES && !origin.is_overwrite;
             let large: Option<Box<dyn Buffer>> =
                 is_streaming.then(|| store.allocate(length.max(MERGED_BYTES_MAX))).flatten();
-            let Some(buffer) = large.or_else(|| store.allocate(length)) else { return false };
+            let Some(buffer) = large.or_else(|| store.allocate(length.max(AGGREGATE_BYTES))) else {
+                return false;
+            };
             self.sequence += 1;
             self.changes.push_back(Change::new(buffer, (after.gfid, self.sequence), operation, origin));
         }
@@ -95,12 +97,7 @@ impl Queue {
             Operation::Write { offset, bytes } => {
                 it.size = it.size.max(offset.saturating_add(bytes.len() as u64))
             }
-            Operation::SetAttributes(changes) => {
-                it.mode = changes.mode.map_or(it.mode, |mode| crate::inode::kind(it.mode) | mode);
-                (it.uid, it.gid) = (changes.uid.unwrap_or(it.uid), changes.gid.unwrap_or(it.gid));
-                (it.atime, it.atime_nsec) = changes.atime.unwrap_or((it.atime, it.atime_nsec));
-                (it.mtime, it.mtime_nsec) = changes.mtime.unwrap_or((it.mtime, it.mtime_nsec));
-            }
+            Operation::SetAttributes(changes) => changes.apply_to(&mut it),
         }
         it
     }

@@ -1,10 +1,12 @@
 //! The memory for buffered changes, which outlives the client's process.
 
 use gluster_format::Gfid;
+use gluster_format::deferral::Header;
 use gluster_format::write_delegation::BufferHeader;
 use gluster_format::xdr::{Reader, Xdr};
 
 use crate::Errno;
+use crate::deferral::pinned_by;
 
 /// A bounded supply of buffers. The mount keeps them in shared memory.
 pub trait BufferStore: Send + Sync {
@@ -35,11 +37,10 @@ pub(super) fn header(buffer: &dyn Buffer) -> Option<(BufferHeader, usize)> {
     Some((header, buffer.bytes().len() - from.rest().len()))
 }
 
-/// The files whose write delegations are needed to replay the buffers of a dead process.
-pub fn files_to_reclaim(inherited: &[Box<dyn Buffer>]) -> Vec<Gfid> {
-    let pending = inherited.iter().filter(|buffer| buffer.failure().is_none());
-    let mut files: Vec<Gfid> = pending.filter_map(|buffer| Some(header(&**buffer)?.0.gfid)).collect();
-    files.sort_unstable();
-    files.dedup();
-    files
+/// The inodes whose write delegations are needed to replay a buffer of a dead process.
+pub fn inodes_to_reclaim(bytes: &[u8]) -> Vec<Gfid> {
+    match Header::read(&mut Reader::new(bytes)) {
+        Ok(header) => pinned_by(&header).collect(),
+        Err(_) => BufferHeader::read(&mut Reader::new(bytes)).iter().map(|header| header.gfid).collect(),
+    }
 }

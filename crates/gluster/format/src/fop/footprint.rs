@@ -79,6 +79,7 @@ impl Request<'_> {
                 let names = [Some((r.old_parent, &*r.old_name)), Some((r.new_parent, &*r.new_name))];
                 Some(Footprint { effect: Changes, inode: None, names })
             }
+            Self::Lease(r) if r.xdata.contains(crate::write_delegation::KEY) => inode(Changes, r.gfid),
             Self::ICreate(r) => inode(Changes, r.gfid),
             Self::Write(r) => inode(Changes, r.gfid),
             Self::Truncate(r) => inode(Changes, r.gfid),

@@ -284,10 +284,7 @@ impl Connection {
             if let Some(why) = state.failure.take() {
                 return why;
             }
-            // The handshake may have ended after the replay.
-            if self.leasing.as_ref().is_some_and(|leasing| leasing.reclaims().is_empty()) {
-                state.session.iter_mut().for_each(Session::end_reclaim);
-            }
+
             let is_left = was_lingering && state.xid == xid;
             state.is_lingering &= !is_left;
             let is_due = renewed_at.elapsed() >= Session::RENEWAL_INTERVAL;

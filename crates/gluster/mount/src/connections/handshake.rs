@@ -74,8 +74,8 @@ impl BrickConnections {
         if let Some(path) = self.subdirectory.get().filter(|_| has_files) {
             dict.set(SUBDIRECTORY_KEY.as_bytes(), Value::text(path));
         }
-        if has_files && let Some(leasing) = self.leasing.get() {
-            if let Some((key, files)) = reclaim_pair(&leasing.reclaims()) {
+        if has_files && self.leasing.get().is_some() {
+            if let Some((key, files)) = reclaim_pair(&self.reclaims(link)) {
                 dict.set(key.as_bytes(), files);
             }
             dict.set(FEATURE_KEY.as_bytes(), Value::Int(1));

@@ -4,11 +4,11 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::{join_all, select};
-use gluster_client::{CompoundPurpose, LeaseCoverage, LogicalTime};
+use gluster_client::{CompoundPurpose, LeaseCoverage, LogicalTime, Session};
 use gluster_format::Gfid;
 use gluster_format::rpc::Caller;
 
-use super::BrickConnections;
+use super::{BrickConnections, BrickLink};
 use crate::kernel_cache::{Invalidated, KernelCache};
 use crate::sync::locked;
 
@@ -24,15 +24,11 @@ pub struct Leasing {
     kernel: OnceLock<Arc<KernelCache>>,
     /// When a brick last connected or disconnected.
     changed: Mutex<LogicalTime>,
-    /// The files whose write delegations a new connection must reclaim, until their changes have been replayed.
+    /// The inodes whose write delegations a new connection must reclaim, until their changes have been replayed.
     reclaims: Mutex<Vec<Gfid>>,
 }
 
 impl Leasing {
-    pub(super) fn reclaims(&self) -> Vec<Gfid> {
-        locked(&self.reclaims).clone()
-    }
-
     /// Calls [`KernelCache::invalidate`], or only `then` if the volume is not mounted yet.
     pub(super) fn invalidate(&self, inodes: Vec<Gfid>, then: Invalidated) {
         match self.kernel.get() {
@@ -57,8 +53,36 @@ impl BrickConnections {
         }));
     }
 
+    /// The inodes whose write delegations this process or its predecessor has pinned on a brick.
+    pub(super) fn reclaims(&self, link: &BrickLink) -> Vec<Gfid> {
+        let mut inodes: Vec<Gfid> =
+            self.leasing.get().map(|leasing| locked(&leasing.reclaims).clone()).unwrap_or_default();
+        let number: Option<usize> = self.all().iter().position(|other| std::ptr::eq(&**other, link));
+        inodes.extend(
+            self.volume().zip(number).into_iter().flat_map(|(volume, number)| volume.pinned_on(number)),
+        );
+        inodes.sort_unstable();
+        inodes.dedup();
+        inodes
+    }
+
+    /// Returns the reclaimed delegations whose changes have ended during the handshake.
+    pub(super) fn return_needless_reclaims(&self, link: &BrickLink) {
+        let Some(connection) = locked(&link.current).clone() else { return };
+        let needed: Vec<Gfid> = self.reclaims(link);
+        let end = |session: &mut Session| {
+            session.end_reclaim(&needed);
+            session.has_prelude()
+        };
+        if connection.with_session(end) == Some(true) {
+            drop(connection.call(&Caller::default(), CompoundPurpose::Renewal, &[]));
+        }
+    }
+
+    /// Called when the predecessor's changes have been replayed.
     pub fn end_reclaim(&self) {
         self.leasing.get().inspect(|leasing| locked(&leasing.reclaims).clear());
+        self.all().iter().for_each(|link| self.return_needless_reclaims(link));
     }
 
     /// Sets the kernel cache that must be invalidated before a lease is returned.

@@ -163,6 +163,7 @@ impl Handler {
         volume: &FileSystem,
         inode: Arc<Inode>,
     ) -> Outcome {
+        volume.await_all_deferred().await;
         // The mount's root may be a subdirectory with a quota.
         let directory: Arc<Inode> =
             if inode.is_directory() { inode } else { self.inode(volume, ROOT_ID).await? };

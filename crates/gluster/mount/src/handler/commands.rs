@@ -73,6 +73,7 @@ impl Handler {
             return Err(Errno::OPNOTSUPP);
         }
         let gfid: Gfid = self.nodes.gfid(node).ok_or(Errno::STALE)?;
+        self.volume().await.await_all_deferred().await;
         // Each migration has threads and connections of its own.
         let _turn = self.migrating.lock().await;
         let (volfile, (sender, receiver)) = (self.introspection.volfile(), oneshot::channel());

@@ -64,6 +64,7 @@ impl Handler {
     /// Unlocks and closes all files. An unmount discards queued RELEASEs, and bricks would keep those files'
     /// locks for a grace period.
     pub async fn close_all(&self) {
+        self.volume().await.stop_buffering().await;
         for (_, file) in self.files.entries() {
             file.volume.unlock_all(&file.handle).await;
             file.volume.release(&file.handle).await;

@@ -29,7 +29,16 @@ impl BrickService {
         wanted: &[Gfid],
     ) -> Vec<Gfid> {
         let begun: Instant = Instant::now();
-        while !wanted.is_empty() && brick.is_mount_writing(mount) && begun.elapsed() < PREDECESSOR_TIMEOUT {
+        while !wanted.is_empty()
+            && begun.elapsed() < PREDECESSOR_TIMEOUT
+            && let Some(previous) = brick.writing_client(mount)
+        {
+            // After a partition, only the mount may know that the connection is dead.
+            self.server
+                .get()
+                .and_then(Weak::upgrade)
+                .and_then(|server| server.connection(previous.0))
+                .inspect(|it| it.close());
             std::thread::sleep(Duration::from_millis(2));
         }
         let (reclaimed, unblocked): (Vec<Gfid>, Vec<PendingReply>) =

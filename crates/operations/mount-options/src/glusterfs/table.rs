@@ -137,6 +137,11 @@ pub static TABLE: Table<Setting> = Table::new(&[
         "Mount without enough bricks; requests fail until they connect",
         |_| own(Setting::DeferConnect),
     ),
+    Row::implemented(
+        "defer-entries-after=NUMBER",
+        "Changes of names in a row after which a thread's further ones are asynchronous (default 16)",
+        |value| own(Setting::DeferEntriesAfter(value.parse().map_err(|_| "a number of changes")?)),
+    ),
     // Release 0.1.0 accepted any value.
     Row::implemented(
         "use-readdirp=yes|no",

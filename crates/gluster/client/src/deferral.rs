@@ -1,0 +1,251 @@
+//! Acknowledges create, mkdir, unlink, rmdir and setattr from memory, while all bricks have granted a write delegation
+//! for the directory (docs/gluster-write-behind.md).
+//!
+//! Invariants:
+//! - The delegations of an operation's directory and of its new or removed directory or file are pinned until it ends.
+//!   An unlinked file has none.
+//! - Any other use of these inodes is answered from their [`View`](views::View), or waits for the operations.
+//! - Operations that depend on each other reach the bricks in order.
+
+mod bursts;
+mod delegating;
+mod log;
+mod operations;
+mod record;
+mod views;
+
+use std::num::NonZeroUsize;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use gluster_format::Gfid;
+use gluster_format::deferral::{Header, Kind};
+use gluster_format::iatt::Iatt;
+use lru::LruCache;
+
+use crate::{Buffer, BufferStore, Errno, Handle, Inode, Resources, Spawner, Volume};
+use bursts::Bursts;
+use log::{Done, Log, Operation};
+use record::Record;
+pub(crate) use record::{Effect, pinned_by};
+use views::Views;
+
+/// Stands for every inode.
+pub(crate) const ALL: Gfid = [0; 16];
+
+/// How long an operation waits for others to be sent with. A new file that is open waits up to twice as long.
+const DELAY: Duration = Duration::from_millis(5);
+
+const REMEMBERED_MAX: NonZeroUsize = NonZeroUsize::new(4096).expect("the constant is nonzero");
+
+pub(crate) struct Deferral {
+    volume: Arc<Volume>,
+    store: Arc<dyn BufferStore>,
+    spawner: Spawner,
+    state: Mutex<State>,
+}
+
+struct State {
+    log: Log,
+    views: Views,
+    bursts: Bursts,
+    is_stopped: bool,
+    has_timer: bool,
+    /// The inode of each [`Exclusion`].
+    excluded: Vec<Gfid>,
+    /// The second in which a directory's delegation was last refused.
+    refusals: LruCache<Gfid, u64>,
+    /// The errors that the next fsync of a directory must return.
+    failures: LruCache<Gfid, Errno>,
+}
+
+impl State {
+    fn is_excluded(&self, gfid: &Gfid) -> bool {
+        self.is_stopped || self.excluded.iter().any(|other| other == gfid || *other == ALL)
+    }
+}
+
+/// Keeps operations on an inode and its entries from being deferred until it is dropped.
+pub(crate) struct Exclusion<'a>(&'a Deferral, Gfid);
+
+impl Drop for Exclusion<'_> {
+    fn drop(&mut self) {
+        let excluded: &mut Vec<Gfid> = &mut self.0.state().excluded;
+        if let Some(at) = excluded.iter().position(|gfid| *gfid == self.1) {
+            excluded.swap_remove(at);
+        }
+    }
+}
+
+impl Deferral {
+    pub fn new(volume: Arc<Volume>, is_enabled: bool, resources: &Resources) -> Arc<Self> {
+        let state: State = State {
+            log: Log::default(),
+            views: Views::new(Arc::clone(&volume)),
+            bursts: Bursts::new(resources.defers_after.filter(|_| is_enabled)),
+            is_stopped: false,
+            has_timer: false,
+            excluded: Vec::new(),
+            refusals: LruCache::sparse(REMEMBERED_MAX),
+            failures: LruCache::sparse(REMEMBERED_MAX),
+        };
+        Arc::new(Self {
+            volume,
+            store: Arc::clone(&resources.buffers),
+            spawner: resources.spawner.clone(),
+            state: state.into(),
+        })
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether an operation on the inode or its entries has yet to reach the bricks.
+    pub fn is_pending(&self, gfid: &Gfid) -> bool {
+        self.state().log.touches(gfid)
+    }
+
+    /// Waits until those operations have reached the bricks or have failed.
+    pub async fn drain(&self, gfid: Gfid) {
+        let pending: Vec<Done> = self.state().log.hurry(|operation| operation.touches(&gfid));
+        join_all(pending).await;
+    }
+
+    /// Like [`Self::drain`], for an operation that changes the inode or its entries.
+    pub async fn exclude(&self, gfid: Gfid) -> Exclusion<'_> {
+        self.state().excluded.push(gfid);
+        let exclusion: Exclusion<'_> = Exclusion(self, gfid);
+        self.drain(gfid).await;
+        self.state().views.forget(&gfid);
+        exclusion
+    }
+
+    /// Completes all operations, and defers none until [`Self::resume`].
+    pub async fn stop(&self) {
+        self.state().is_stopped = true;
+        self.exclude(ALL).await;
+    }
+
+    pub fn resume(&self) {
+        self.state().is_stopped = false;
+    }
+
+    /// Waits for a new file that has data, so that close(2) can report its loss.
+    pub async fn close(&self, handle: &Handle) {
+        let gfid: Gfid = handle.inode.gfid;
+        self.state().log.note_closed(&gfid);
+        if self.state().views.get(&gfid).is_some_and(|file| file.attributes().size > 0) {
+            self.drain(gfid).await;
+        }
+    }
+
+    /// Returns the first failure in a directory since the last call.
+    pub fn take_failure(&self, directory: &Gfid) -> Result<(), Errno> {
+        self.state().failures.pop(directory).map_or(Ok(()), Err)
+    }
+
+    /// An inode's attributes, if they are known. Otherwise the bricks have them when this returns.
+    pub async fn attributes(&self, gfid: Gfid) -> Option<Iatt> {
+        let known: Option<Iatt> = self.state().views.valid(&gfid).map(|view| view.attributes().clone());
+        if known.is_none() {
+            self.drain(gfid).await;
+        }
+        known
+    }
+
+    /// The result of a lookup, if it is known. Otherwise the bricks have the name when this returns.
+    pub async fn lookup(&self, parent: Gfid, name: &[u8]) -> Option<Result<(Arc<Inode>, Iatt), Errno>> {
+        let pending: Vec<Done> = {
+            let state: &mut State = &mut self.state();
+            match state.views.resolve(&parent, name).map(|found| found.map(|gfid| state.views.valid(&gfid))) {
+                Some(None) => return Some(Err(Errno::NOENT)),
+                Some(Some(Some(view))) => {
+                    return Some(Ok((Arc::clone(view.inode()), view.attributes().clone())));
+                }
+                _ => state.log.hurry(|operation| operation.decides(&parent, name)),
+            }
+        };
+        join_all(pending).await;
+        None
+    }
+
+    /// Queues a recorded operation, whose effect the views already show.
+    fn submit(self: &Arc<Self>, state: &mut State, record: Record, handle: Option<Arc<Handle>>) {
+        pinned_by(&record.header()).for_each(|gfid| state.views.pin(&gfid));
+        let (sequence, turn) = state.log.push(record);
+        let this: Arc<Self> = Arc::clone(self);
+        self.spawner.spawn(async move || {
+            turn.await;
+            this.complete(sequence, handle.as_deref()).await;
+        });
+        if !std::mem::replace(&mut state.has_timer, true) {
+            let this: Arc<Self> = Arc::clone(self);
+            self.spawner.spawn(async move || this.run_timer().await);
+        }
+    }
+
+    async fn run_timer(&self) {
+        while self.state().has_timer {
+            let older: u64 = self.state().log.next_sequence();
+            let _ = self.volume.transport().sleep(DELAY).await;
+            let state: &mut State = &mut self.state();
+            state.log.hurry(|operation| !operation.is_open() || operation.sequence() < older);
+            state.has_timer = state.log.has_waiting();
+        }
+    }
+
+    async fn complete(&self, sequence: u64, handle: Option<&Handle>) {
+        let record: Record = self.state().log.start(sequence);
+        let header: Header<'_> = record.header();
+        let outcome: Result<(), Errno> =
+            Box::pin(self.volume.apply_deferred(&header, &record.effect(), handle)).await;
+        if let Some((errno, handle)) = outcome.err().zip(handle) {
+            handle.writer.fail(header.gfid, errno);
+        }
+        let (kind, gfid, pinned): (Kind, Gfid, Vec<Gfid>) =
+            (header.kind, header.gfid, pinned_by(&header).collect());
+        self.state().views.note_completed(&header, outcome.is_ok());
+        // A successor must not repeat the operation once a lease has been returned.
+        self.retire(record, outcome);
+        let state: &mut State = &mut self.state();
+        pinned.iter().for_each(|gfid| state.views.unpin(gfid));
+        let ended: Operation = state.log.finish(sequence);
+        if kind == Kind::RmDir || kind == Kind::Create && !ended.is_open() {
+            self.volume.end_write_delegation(gfid);
+        }
+    }
+
+    fn retire(&self, record: Record, outcome: Result<(), Errno>) {
+        if let Err(errno) = outcome {
+            let Header { kind, parent, name, .. } = record.header();
+            let path: Vec<u8> = self.volume.path(parent, Some(&name));
+            tracing::error!(path = %path.escape_ascii(), operation = ?kind, "cannot complete a deferred operation: {errno:?}");
+            self.state().failures.get_or_insert(parent, || errno);
+        }
+        record.discard(outcome);
+    }
+
+    /// Completes the operations that a dead process had deferred, and removes their buffers from `inherited`.
+    pub fn replay(&self, inherited: &mut Vec<Box<dyn Buffer>>) -> impl Future<Output = ()> + use<'_> {
+        let records: Vec<Record> = Record::inherit(inherited);
+        let pinned: Vec<Gfid> = records.iter().flat_map(|record| pinned_by(&record.header())).collect();
+        async move {
+            for set in self.volume.subvolumes() {
+                pinned.iter().for_each(|gfid| set.confine(*gfid));
+            }
+            if !records.is_empty() {
+                tracing::info!("replaying {} deferred operations", records.len());
+            }
+            for record in records {
+                let outcome: Result<(), Errno> =
+                    self.volume.apply_deferred(&record.header(), &record.effect(), None).await;
+                self.retire(record, outcome);
+            }
+            for set in self.volume.subvolumes() {
+                pinned.iter().for_each(|gfid| set.unpin(gfid));
+            }
+        }
+    }
+}

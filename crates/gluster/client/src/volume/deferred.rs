@@ -1,0 +1,255 @@
+//! Sends deferred entry operations to the bricks. The delegations have kept other clients away since the operation was
+//! checked, so nothing is looked up again, and each request can be repeated.
+
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+use gluster_format::Gfid;
+use gluster_format::deferral::{ATTRIBUTES_KEY, CONTENTS_KEY, Header, KEY, Kind, Target};
+use gluster_format::dict::{Dict, Value};
+use gluster_format::fop::{
+    ANONYMOUS_FD, Create, Created, Listing, MkDir, Reply, Request, RmDir, SetAttr, Unlink,
+};
+use gluster_format::iatt::Iatt;
+use gluster_format::lease::FLUSH_ON_REUSE_KEY;
+use gluster_format::rpc::{CallTime, Caller};
+
+use super::entry_ops::gfid_xdata;
+use super::{ATIME, CTIME, MTIME, PARENT_TIMES, Volume};
+use crate::brick_set::BrickSet;
+use crate::connection_snapshot::ConnectionSnapshot;
+use crate::deferral::Effect;
+use crate::handle::Fds;
+use crate::inode::{DIRECTORY, FILE};
+use crate::layout::{HashRange, LAYOUT, Layout, MDS};
+use crate::replicate::{HeldLocks, Loc, Replies, Transaction};
+use crate::{Errno, Handle, Inode};
+
+fn caller(header: &Header<'_>, (s, nsec): (i64, u32), changes: u32) -> Caller<'static> {
+    let time: Option<CallTime> = Some(CallTime { s: s.cast_unsigned(), nsec, changes });
+    Caller { uid: header.uid, gid: header.gid, time, ..Caller::default() }
+}
+
+fn xdata<'a>(header: &Header<'_>) -> Dict<'a> {
+    let is_new: bool = matches!(header.kind, Kind::Create | Kind::MkDir);
+    let mut xdata: Dict<'a> = if is_new { gfid_xdata(header.gfid) } else { Dict::default() };
+    xdata.push(KEY.as_bytes(), Value::Gfid(header.gfid));
+    xdata
+}
+
+impl Volume {
+    /// Looks a directory up. Fails with EAGAIN if its layout is being changed.
+    pub(crate) async fn settled_directory(&self, gfid: Gfid) -> Result<(Arc<Inode>, Iatt), Errno> {
+        let found: (Arc<Inode>, Iatt) =
+            self.lookup_directory(&Caller::default(), Loc::Inode(gfid), gfid).await?;
+        let is_settled =
+            |it: Arc<Layout>| it.is_complete() && !it.is_migrating() && !it.ranges.contains(&None);
+        if found.0.layout().is_some_and(is_settled) && !self.options.is_decommissioned.contains(&true) {
+            Ok(found)
+        } else {
+            Err(Errno::AGAIN)
+        }
+    }
+
+    fn target(&self, at: usize, layout: Option<&Layout>) -> Target<'_> {
+        Target {
+            subvolume: self.subvolumes[at].name.as_bytes().into(),
+            range: layout.and_then(|it| it.ranges[at]).map(HashRange::encode),
+        }
+    }
+
+    pub(crate) fn file_targets(&self, at: usize) -> Listing<Target<'_>> {
+        Listing(vec![self.target(at, None)])
+    }
+
+    pub(crate) fn directory_targets(&self, first: usize, layout: Option<&Layout>) -> Listing<Target<'_>> {
+        let count: usize = self.subvolumes.len();
+        Listing((first..first + count).map(|at| self.target(at % count, layout)).collect())
+    }
+
+    /// The handle gets its descriptors in [`Self::apply_deferred`].
+    pub(crate) fn register_deferred_file(&self, at: usize, attributes: &Iatt, flags: u32) -> Arc<Handle> {
+        let inode: Arc<Inode> = self.register_new_inode(at, attributes, BrickSet::NONE);
+        Handle::new(inode, flags, self.anonymous_fds(at), self.subvolumes[at].snapshot_connections())
+    }
+
+    pub(crate) fn register_deferred_directory(
+        &self,
+        (parent, name): (Gfid, &[u8]),
+        attributes: &Iatt,
+        layout: Layout,
+    ) -> Arc<Inode> {
+        let inode: Arc<Inode> =
+            self.register_new_inode(layout.mds.unwrap_or_default(), attributes, BrickSet::NONE);
+        inode.set_name(parent, name);
+        inode.set_layout(layout, self.transport.now().0);
+        inode
+    }
+
+    /// Executes an operation, waiting for bricks that are briefly away. A new file is opened for `handle`.
+    pub(crate) async fn apply_deferred(
+        &self,
+        header: &Header<'_>,
+        effect: &Effect,
+        handle: Option<&Handle>,
+    ) -> Result<(), Errno> {
+        let index = |target: &Target<'_>| {
+            str::from_utf8(&target.subvolume)
+                .ok()
+                .and_then(|name| self.subvolume_named(name))
+                .ok_or(Errno::STALE)
+        };
+        let (first, others): (&Target<'_>, &[Target<'_>]) =
+            header.targets.0.split_first().ok_or(Errno::INVAL)?;
+        let hashed: usize = index(first)?;
+        let apply = async |target: &Target<'_>| {
+            let at: usize = index(target)?;
+            self.outlast_outage(async || match header.kind {
+                Kind::Create => Box::pin(self.create_deferred(at, header, effect, handle)).await,
+                Kind::MkDir => Box::pin(self.mkdir_deferred(at, header, target, at == hashed)).await,
+                Kind::Unlink => Box::pin(self.unlink_deferred(at, header)).await,
+                Kind::RmDir => Box::pin(self.rmdir_deferred(at, header)).await,
+                Kind::SetAttr => Box::pin(self.set_deferred(at, header, effect)).await,
+            })
+            .await
+        };
+        // A lookup that this mount began earlier must not heal the directory while some subvolumes lack it.
+        let mut guard: Option<HeldLocks<'_>> = None;
+        if !others.is_empty() && header.kind != Kind::SetAttr {
+            guard = Some(
+                self.outlast_outage(async || {
+                    self.protect_namespace(hashed, header.parent, &header.name).await
+                })
+                .await?,
+            );
+        }
+        let mut phases: [&[Target<'_>]; 2] = [std::slice::from_ref(first), others];
+        if header.kind == Kind::RmDir {
+            phases.reverse();
+        }
+        let mut outcome: Result<(), Errno> = Ok(());
+        for phase in phases {
+            if outcome.is_ok() {
+                outcome = join_all(phase.iter().map(&apply)).await.into_iter().collect();
+            }
+        }
+        guard.into_iter().for_each(|held| self.subvolumes[hashed].unlock(held));
+        outcome
+    }
+
+    async fn create_deferred(
+        &self,
+        at: usize,
+        header: &Header<'_>,
+        effect: &Effect,
+        handle: Option<&Handle>,
+    ) -> Result<(), Errno> {
+        let &Header { gfid, parent, uid, gid, mode, ref name, .. } = header;
+        let ((s, nsec), (ctime, ctime_nsec)): ((i64, u32), (i64, u32)) =
+            (header.time.clone().into(), effect.ctime);
+        let mut file: Iatt = Iatt {
+            mode: FILE | mode,
+            uid,
+            gid,
+            atime: s,
+            mtime: s,
+            ctime,
+            atime_nsec: nsec,
+            mtime_nsec: nsec,
+            ctime_nsec,
+            ..Iatt::default()
+        };
+        effect.changes.apply_to(&mut file);
+        let request = |member: usize| {
+            let mut xdata: Dict<'_> = xdata(header);
+            xdata.push(ATTRIBUTES_KEY.as_bytes(), Value::Iatt(file.clone().into()));
+            if !effect.contents.is_empty() && self.subvolumes[at].data_bricks().contains(member) {
+                xdata.push(CONTENTS_KEY.as_bytes(), Value::Binary(effect.contents[..].into()));
+            }
+            let flags: u32 = handle.map_or(0, |handle| handle.flags);
+            Request::Create(Create { parent, flags, mode: file.mode, umask: 0, name: name.clone(), xdata })
+        };
+        let change: Transaction<'_> =
+            Transaction { creates: Some((gfid, FILE)), ..self.entry_transaction(at, parent, name) };
+        let replies: Replies =
+            self.subvolumes[at].transact(&caller(header, (s, nsec), PARENT_TIMES), change, request).await?;
+        let connected: ConnectionSnapshot = replies.connected.clone().ok_or(Errno::NOTCONN)?;
+        let mut fds: Vec<i64> = vec![ANONYMOUS_FD; self.subvolumes[at].replica_count()];
+        for (member, answer) in replies.successes() {
+            fds[member] = answer.decode::<Reply<'_, Created>>()?.0.body.fd as i64;
+        }
+        if let Some(handle) = handle {
+            let _guard = handle.reopen_lock.lock().await;
+            if !handle.is_closed() {
+                handle.set_fds(at, fds, connected);
+                return Ok(());
+            }
+        }
+        self.close_file(&self.inodes.get_or_insert(gfid, FILE, at), &Fds::new(at, fds).bound_to(&connected))
+            .await;
+        Ok(())
+    }
+
+    async fn mkdir_deferred(
+        &self,
+        at: usize,
+        header: &Header<'_>,
+        target: &Target<'_>,
+        is_mds: bool,
+    ) -> Result<(), Errno> {
+        let &Header { gfid, parent, mode, ref name, .. } = header;
+        let mut xdata: Dict<'_> = xdata(header);
+        if is_mds {
+            xdata.push(MDS.as_bytes(), Value::Binary(vec![0; 4].into()));
+        }
+        if let Some(range) = &target.range {
+            xdata.push(LAYOUT.as_bytes(), Value::Binary(range.into()));
+        }
+        let request =
+            |_| Request::MkDir(MkDir { parent, mode, umask: 0, name: name.clone(), xdata: xdata.clone() });
+        let change: Transaction<'_> =
+            Transaction { creates: Some((gfid, DIRECTORY)), ..self.entry_transaction(at, parent, name) };
+        let caller: Caller<'_> =
+            caller(header, header.time.clone().into(), CTIME | MTIME | ATIME | PARENT_TIMES);
+        self.subvolumes[at].transact(&caller, change, request).await.map(drop)
+    }
+
+    async fn unlink_deferred(&self, at: usize, header: &Header<'_>) -> Result<(), Errno> {
+        let &Header { parent, ref name, .. } = header;
+        let request =
+            |_| Request::Unlink(Unlink { parent, name: name.clone(), flags: 0, xdata: xdata(header) });
+        let caller: Caller<'_> = caller(header, header.time.clone().into(), CTIME | PARENT_TIMES);
+        self.subvolumes[at]
+            .transact(&caller, self.entry_transaction(at, parent, name), request)
+            .await
+            .map(drop)
+    }
+
+    async fn rmdir_deferred(&self, at: usize, header: &Header<'_>) -> Result<(), Errno> {
+        let mut request: RmDir<'_> =
+            RmDir { parent: header.parent, name: header.name.clone(), flags: 0, xdata: xdata(header) };
+        if self.is_distributed() {
+            request.xdata.push(FLUSH_ON_REUSE_KEY.as_bytes(), Value::Int(1));
+        }
+        if !self.subvolumes[at].is_undisturbed(&header.gfid) {
+            // Each brick may have missed another unlink, so that too few copies are empty.
+            let _ = Box::pin(self.subvolumes[at].heal_now(header.gfid)).await;
+        }
+        self.send_rmdir(
+            &caller(header, header.time.clone().into(), CTIME | PARENT_TIMES),
+            at,
+            request,
+            header.gfid,
+        )
+        .await
+    }
+
+    async fn set_deferred(&self, at: usize, header: &Header<'_>, effect: &Effect) -> Result<(), Errno> {
+        let (gfid, (attributes, valid)): (Gfid, (Iatt, i32)) = (header.gfid, effect.changes.request());
+        let request = |_| {
+            Request::SetAttr(SetAttr { gfid, attributes: attributes.clone(), valid, ..SetAttr::default() })
+        };
+        let change: Transaction<'_> = self.metadata_transaction(at, gfid, None);
+        self.subvolumes[at].transact(&caller(header, effect.ctime, CTIME), change, request).await.map(drop)
+    }
+}

@@ -1,0 +1,65 @@
+//! A mount's write delegations on all subvolumes, and their recovery after a disconnect.
+
+use std::sync::Mutex;
+use std::time::Duration;
+
+use gluster_format::Gfid;
+use gluster_format::write_delegation::GRACE;
+
+use super::Volume;
+use crate::Errno;
+use crate::write_behind::locked;
+
+const PAUSE: Duration = Duration::from_millis(10);
+
+/// The transport's epoch in which a change has last waited in vain. The changes behind it do not wait again.
+#[derive(Debug, Default)]
+pub(super) struct LastingOutage(Mutex<Option<u64>>);
+
+impl Volume {
+    /// The inodes whose write delegations a new connection to `brick` must reclaim.
+    pub fn pinned_on(&self, brick: usize) -> Vec<Gfid> {
+        self.subvolumes
+            .iter()
+            .filter(|set| set.brick_numbers().contains(&brick))
+            .flat_map(|set| set.pinned())
+            .collect()
+    }
+
+    pub(crate) fn end_write_delegation(&self, gfid: Gfid) {
+        self.subvolumes.iter().for_each(|set| set.end_write_delegation(gfid));
+    }
+
+    /// Repeats an acknowledged change whenever a brick returns, for as long as bricks keep its delegations.
+    pub(crate) async fn outlast_outage<T>(
+        &self,
+        attempt: impl AsyncFn() -> Result<T, Errno>,
+    ) -> Result<T, Errno> {
+        let mut waited: Duration = Duration::ZERO;
+        loop {
+            let epoch: u64 = self.transport.epoch();
+            let outcome: Result<T, Errno> = attempt().await;
+            // A stale brick's error hides the absence of a good one.
+            let may_pass: bool = matches!(
+                outcome,
+                Err(Errno::NOTCONN
+                    | Errno::IO
+                    | Errno::STALE
+                    | Errno::NOENT
+                    | Errno::EXIST
+                    | Errno::NOTEMPTY)
+            );
+            if !may_pass || self.has_had_all_bricks_since(epoch) {
+                return outcome;
+            }
+            while self.transport.epoch() == epoch {
+                if waited >= GRACE || *locked(&self.lasting_outage.0) == Some(epoch) {
+                    *locked(&self.lasting_outage.0) = Some(epoch);
+                    return outcome;
+                }
+                let _ = self.transport.sleep(PAUSE).await;
+                waited += PAUSE;
+            }
+        }
+    }
+}

@@ -1,0 +1,42 @@
+//! Scripts for deferred entry operations, with longer chains than most seeds have.
+
+use super::Replication::{Arbiter, Single, Three, TwoAuto};
+use super::{Shape, check, volume};
+
+/// Runs a script that builds a tree and removes most of it, during which `fault` occurs and another mount looks.
+fn check_tree(fault: &str) {
+    let script = format!(
+        "c0 List
+         within 24: {fault}
+         c0 Mkdir d + Mkdir d/e + Write d/e/a + Write d/e/b + Chmod d + Write d/c w0 w1 + \
+            Unlink d/e/a + Unlink d/e/b + Rmdir d/e + Unlink d/c + Write d/c &
+         wait 14 &; c1 List d + Stat d/c"
+    )
+    .leak();
+    for (subvolumes, replication) in [(2, Single), (2, TwoAuto), (1, Three), (1, Arbiter)] {
+        check(
+            &Shape { writes_behind: true, defers_after: Some(0), ..volume(subvolumes, replication) },
+            script,
+        );
+    }
+}
+
+#[test]
+fn a_successor_completes_deferred_operations() {
+    check_tree("kill c0");
+}
+
+#[test]
+fn deferred_operations_outlast_a_lost_quorum() {
+    check_tree("cut b0 c0, cut b1 c0, mend");
+}
+
+#[test]
+fn deferred_operations_outlast_a_restart_of_mount_and_bricks() {
+    check_tree("kill b0, kill b1, kill c0");
+}
+
+#[test]
+fn a_power_cut_of_the_client_leaves_a_consistent_tree() {
+    check_tree("power c0");
+}
