@@ -22,6 +22,7 @@ use gluster_format::rpc::Caller;
 use gluster_format::volfile::Volume;
 use gluster_rpc::TlsConfig;
 
+use crate::copiers::Copiers;
 use crate::reactor::Reactor;
 use crate::sync::locked;
 use connection::Connection;
@@ -52,6 +53,7 @@ pub struct BrickConnections {
     /// switches.
     links: RwLock<Vec<Arc<BrickLink>>>,
     pub reactor: Arc<Reactor>,
+    copiers: OnceLock<Copiers>,
     /// The state for lease-based caching of names and attributes. It is set only if this mount asks the
     /// bricks for leases when it connects.
     leasing: OnceLock<Arc<Leasing>>,
@@ -144,6 +146,7 @@ impl BrickConnections {
         let links = Arc::new(Self {
             links: RwLock::default(),
             reactor: Reactor::start()?,
+            copiers: OnceLock::new(),
             leasing: OnceLock::new(),
             subdirectory: OnceLock::new(),
             volume_id: OnceLock::new(),
@@ -158,6 +161,18 @@ impl BrickConnections {
         });
         liveness::monitor(Arc::downgrade(&links))?;
         Ok(links)
+    }
+
+    /// Starts threads for the large transfers of future connections.
+    ///
+    /// # Errors
+    /// If a thread cannot be created.
+    pub fn start_copiers(&self, count: usize) -> io::Result<()> {
+        Copiers::start(count).map(|copiers| drop(self.copiers.set(copiers)))
+    }
+
+    pub fn copiers(&self) -> Copiers {
+        self.copiers.get().cloned().unwrap_or_default()
     }
 
     /// Makes all later calls ask for exemption from `root-squash` and `all-squash`.

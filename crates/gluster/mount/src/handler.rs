@@ -36,6 +36,7 @@ use gluster_format::{Gfid, ROOT};
 use supervisor::mount::Traffic;
 
 use crate::connections::BrickConnections;
+use crate::copiers::Copiers;
 use crate::handover::HandoverStore;
 use crate::kernel_cache::{KernelCache, PendingReply};
 use crate::meta;
@@ -105,6 +106,7 @@ pub struct Handler {
     connections: Arc<BrickConnections>,
     nodes: Arc<Nodes>,
     kernel: Arc<KernelCache>,
+    copiers: Copiers,
     /// Statistics about the FUSE requests that the kernel has sent to this mount.
     pub traffic: Traffic,
     files: HandleTable<Open<Arc<Handle>>>,
@@ -159,7 +161,10 @@ impl Handler {
         if let Some(root) = root {
             nodes.register_root(&root);
         }
+        let has_ring: bool = server.negotiated().flags.contains(InitFlags::OVER_IO_URING);
         Ok(Self {
+            // Only the reactor can commit a reply to the ring.
+            copiers: if has_ring { Copiers::default() } else { connections.copiers() },
             is_distributed: volume.is_distributed().into(),
             current: RwLock::new(volume),
             hold: Hold::default(),
@@ -177,7 +182,7 @@ impl Handler {
             reclaiming: async_lock::Mutex::default(),
             migrating: async_lock::Mutex::default(),
             serving: RwLock::default(),
-            can_restart: server.negotiated().flags.contains(InitFlags::HAS_RESEND),
+            can_restart: server.negotiated().flags.contains(InitFlags::HAS_RESEND) && !has_ring,
             can_map_uncached: server.negotiated().flags.contains(InitFlags::DIRECT_IO_ALLOW_MMAP),
             unleased_pages: Mutex::default(),
             options,

@@ -10,6 +10,7 @@
 //! *Invariant:* requests run as tasks on one thread (`reactor`), and must not block it.
 
 mod connections;
+mod copiers;
 mod error;
 mod glfsheal;
 mod glusterfs;

@@ -61,6 +61,10 @@ pub struct MountRequest {
     pub cache_bytes: usize,
     /// `defer-entries-after`.
     pub burst_length: u32,
+    /// `copy-threads`.
+    pub copy_threads: usize,
+    /// `io_uring`.
+    pub over_io_uring: bool,
     /// `background-qlen`: the most background requests that the kernel keeps outstanding.
     pub background_requests: u16,
     pub congestion_threshold: Option<u16>,
@@ -122,6 +126,8 @@ impl MountRequest {
             is_dry,
             cache_bytes: 128 << 20,
             burst_length: 16,
+            copy_threads: std::thread::available_parallelism().map_or(0, |cores| (cores.get() - 1).min(4)),
+            over_io_uring: false,
             background_requests: 64,
             congestion_threshold: None,
             oom_score: None,
@@ -170,6 +176,7 @@ impl MountRequest {
             Setting::Capabilities(is_on) => self.options.has_capabilities = is_on,
             Setting::CongestionThreshold(count) => self.congestion_threshold = Some(count),
             Setting::DeferEntriesAfter(count) => self.burst_length = count,
+            Setting::CopyThreads(count) => self.copy_threads = count.into(),
             Setting::DeferConnect => self.defers_connect = true,
             Setting::DirectIo(is_on) => self.options.direct_io = is_on,
             Setting::EntryTimeout(time) => self.options.entry_timeout = time,
@@ -181,6 +188,7 @@ impl MountRequest {
             Setting::LogLevel(name) => self.log_level = logging::parse_level(&name).unwrap_or(self.log_level),
             Setting::NegativeTimeout(time) => self.options.negative_timeout = time,
             Setting::OomScore(score) => self.oom_score = Some(score),
+            Setting::OverIoUring => self.over_io_uring = true,
             Setting::Port(port) => self.port = port,
             Setting::ReadDirPlus(is_on) => self.options.lists_attributes = is_on,
             Setting::SecureManagement(is_on) => self.secure_management = Some(is_on),

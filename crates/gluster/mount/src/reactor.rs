@@ -1,7 +1,7 @@
 //! The mount's executor: one thread that reads FUSE requests and brick replies, and polls all tasks.
 //!
-//! Waking another thread costs more than most requests do, so a request never changes threads. Tasks must not
-//! block.
+//! Waking another thread costs more than most requests do, so only large transfers leave this one (`copiers`).
+//! Tasks must not block.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -43,7 +43,7 @@ pub trait Source: AsFd + Send + Sync {
 
     /// Called after [`Reactor::flush_soon`] once all tasks are idle, to send what they have queued in one
     /// batch.
-    fn flush(&self) {}
+    fn flush(self: Arc<Self>) {}
 }
 
 /// The sources, tasks and timers that any thread may register with the reactor.
@@ -168,7 +168,7 @@ impl Reactor {
             drop(registrations);
             while let Poll::Ready(Some(())) = tasks.poll_next_unpin(&mut Context::from_waker(&waker)) {}
             let to_flush = std::mem::take(&mut locked(&self.registrations).to_flush);
-            to_flush.iter().for_each(|source| source.flush());
+            to_flush.into_iter().for_each(Source::flush);
             self.wait(&mut events, next_timer, &mut spins_from);
             for event in events.drain(..) {
                 let source = locked(&self.registrations).sources.get(&{ event.data }.u64()).cloned();

@@ -6,7 +6,8 @@ use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Mutex};
 use std::task::Poll;
 
-use fuse::Server;
+use fuse::{Call, Ring, Server};
+use futures_util::FutureExt;
 use gluster_client::BackgroundTasks;
 
 use crate::handler::Handler;
@@ -18,14 +19,19 @@ use crate::sync::locked;
 /// bricks together.
 const BATCH_MAX: usize = 32;
 
-struct Requests {
-    device: OwnedFd,
-    server: Mutex<Server>,
+struct Mount {
     handler: Arc<Handler>,
     /// Started with the first request, because only a source can give the reactor a task that is not `Send`.
     background: Mutex<Option<BackgroundTasks>>,
     reactor: Arc<Reactor>,
     ended: Sender<io::Result<()>>,
+}
+
+/// The requests that arrive through a [`Server`]'s /dev/fuse, or through a [`Ring`].
+struct Requests<T> {
+    descriptor: OwnedFd,
+    channel: Mutex<T>,
+    mount: Arc<Mount>,
 }
 
 /// Serves a mount on the reactor, and blocks until it is unmounted.
@@ -35,48 +41,86 @@ pub fn serve(
     background: BackgroundTasks,
     reactor: &Arc<Reactor>,
 ) -> io::Result<()> {
-    server.stop_blocking()?;
-    let device = server.descriptors().next().expect("a session has a descriptor").try_clone_to_owned()?;
     let (ended, end) = channel();
-    let device = fuse::raise_descriptor(device);
+    let mount: Arc<Mount> =
+        Arc::new(Mount { handler, background: Some(background).into(), reactor: Arc::clone(reactor), ended });
+    if let Some(ring) = server.ring()? {
+        let descriptor: OwnedFd = ring.as_fd().try_clone_to_owned()?;
+        let source: Arc<dyn Source> =
+            Arc::new(Requests { descriptor, channel: Mutex::new(ring), mount: Arc::clone(&mount) });
+        reactor.watch(Arc::clone(&source))?;
+        reactor.flush_soon(source);
+    }
+    server.stop_blocking()?;
+    let device: OwnedFd =
+        server.descriptors().next().expect("a session has a descriptor").try_clone_to_owned()?;
     reactor.watch(Arc::new(Requests {
-        device,
-        server: server.into(),
-        handler,
-        background: Some(background).into(),
-        reactor: Arc::clone(reactor),
-        ended,
+        descriptor: fuse::raise_descriptor(device),
+        channel: Mutex::new(server),
+        mount,
     }))?;
     end.recv().map_err(io::Error::other)?
 }
 
-impl AsFd for Requests {
-    fn as_fd(&self) -> BorrowedFd<'_> {
-        self.device.as_fd()
-    }
-}
-
-impl Source for Requests {
-    fn ready(self: Arc<Self>, start: Start<'_>) {
+impl Mount {
+    fn start_background(&self, start: Start<'_>) {
         if let Some(background) = locked(&self.background).take() {
             start(Box::pin(background.run()));
         }
-        let mut server = locked(&self.server);
+    }
+
+    fn task(&self, call: Call) -> impl Future<Output = ()> + use<> {
+        identity::serving(call.request().unique, Box::pin(Arc::clone(&self.handler).serve(call)))
+    }
+
+    fn end(&self, source: &impl Source, outcome: io::Result<()>) {
+        self.reactor.unwatch(source);
+        drop(self.ended.send(outcome));
+    }
+}
+
+impl<T> AsFd for Requests<T> {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.descriptor.as_fd()
+    }
+}
+
+impl Source for Requests<Server> {
+    fn ready(self: Arc<Self>, start: Start<'_>) {
+        self.mount.start_background(start);
+        let mut server = locked(&self.channel);
         for _ in 0..BATCH_MAX {
             match server.try_next() {
-                Ok(Poll::Ready(Some(call))) => {
-                    let unique = call.request().unique;
-                    start(Box::pin(identity::serving(
-                        unique,
-                        Box::pin(Arc::clone(&self.handler).serve(call)),
-                    )));
-                }
+                Ok(Poll::Ready(Some(call))) => start(Box::pin(self.mount.task(call))),
                 Ok(Poll::Pending) => return,
-                end => {
-                    self.reactor.unwatch(&*self);
-                    return drop(self.ended.send(end.map(drop)));
-                }
+                end => return self.mount.end(&*self, end.map(drop)),
             }
+        }
+    }
+}
+
+impl Requests<Ring> {
+    fn submit_soon(self: &Arc<Self>) {
+        self.mount.reactor.flush_soon(Arc::clone(self) as _);
+    }
+}
+
+impl Source for Requests<Ring> {
+    fn ready(self: Arc<Self>, start: Start<'_>) {
+        self.mount.start_background(start);
+        let received: io::Result<bool> = locked(&self.channel).receive(|call| {
+            let this: Arc<Self> = Arc::clone(&self);
+            start(Box::pin(self.mount.task(call).map(move |()| this.submit_soon())));
+        });
+        match received {
+            Ok(true) => self.submit_soon(),
+            end => self.mount.end(&*self, end.map(drop)),
+        }
+    }
+
+    fn flush(self: Arc<Self>) {
+        if let Err(why) = locked(&self.channel).submit() {
+            self.mount.end(&*self, Err(why));
         }
     }
 }

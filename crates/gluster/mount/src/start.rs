@@ -128,7 +128,7 @@ enum UpgradeError {
     NotMounted,
     #[error("it is not mounted by Lockstep")]
     ForeignMount,
-    #[error("replacing the daemon needs Linux 6.9 or later")]
+    #[error("replacing the daemon needs Linux 6.9 or later, and a mount without io_uring")]
     KernelTooOld,
     #[error("{0}")]
     Refused(Errno),

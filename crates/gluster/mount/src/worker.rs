@@ -8,6 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use fuse::abi::InitFlags;
 use futures_executor::block_on;
 use gluster_client::{FileSystem, Inode, Resources, Spawner, inodes_to_reclaim};
 use gluster_format::rpc::Caller;
@@ -50,6 +51,7 @@ pub fn serve(request: &MountRequest) -> Result<(), DaemonError> {
     let held_text: Option<String> = store.held_volfile().map_err(DaemonError::Supervisor)?;
     let connections = BrickConnections::new(&request.volume).map_err(DaemonError::Threads)?;
     connections.keep_volume();
+    connections.start_copiers(request.copy_threads).map_err(DaemonError::Threads)?;
     if request.is_squash_exempt {
         connections.exempt_from_squashing();
     }
@@ -68,6 +70,12 @@ pub fn serve(request: &MountRequest) -> Result<(), DaemonError> {
         Resources { spawner, buffers: Arc::new(buffers), defers_after: request.defers_after() };
     let (volume, subdirectory) = connect(&request.subdirectory, &volfile, &connections, &store, &resources)?;
     let (server, root) = match store.session().map_err(DaemonError::Resume)? {
+        Some(server) if server.negotiated().flags.contains(InitFlags::OVER_IO_URING) => {
+            // The kernel cannot resend the requests that a ring has delivered. What was acknowledged is not lost.
+            block_on(volume.replay(inherited));
+            block_on(connections.flush_deferred());
+            return Err(DaemonError::NotRestartable);
+        }
         Some(server) => (server, None),
         None => {
             let root: Gfid = root_or_deferred(request, &volume, subdirectory, &connections)?;

@@ -110,10 +110,24 @@ impl Outbox {
         self.queue_unsent(parts, 0);
     }
 
-    fn queue_unsent(&mut self, parts: &[&[u8]], mut sent: usize) {
+    /// Queues the records of an outbox that has sent nothing.
+    pub fn append(&mut self, later: Self) {
+        if self.bytes.is_empty() {
+            self.bytes = later.bytes;
+        } else {
+            self.compact();
+            self.bytes.extend(later.bytes);
+        }
+    }
+
+    fn compact(&mut self) {
         if self.sent > self.len() {
             self.bytes.drain(..std::mem::take(&mut self.sent));
         }
+    }
+
+    fn queue_unsent(&mut self, parts: &[&[u8]], mut sent: usize) {
+        self.compact();
         for part in [&mark(parts)[..]].iter().chain(parts) {
             self.bytes.extend_from_slice(&part[sent.min(part.len())..]);
             sent = sent.saturating_sub(part.len());

@@ -25,6 +25,8 @@ pub enum Setting {
     Capabilities(bool),
     /// `congestion-threshold=`: the number of background requests at which the kernel stops reading ahead.
     CongestionThreshold(u16),
+    /// `copy-threads=`: the threads for large reads and writes.
+    CopyThreads(u8),
     /// `defer-connect`: mount even if the volume's root cannot be reached.
     DeferConnect,
     /// `defer-entries-after=`: how many changes of names in a row wait for the bricks.
@@ -49,6 +51,8 @@ pub enum Setting {
     NegativeTimeout(Duration),
     /// `oom-score-adj=`: the daemon's `oom_score_adj`.
     OomScore(i16),
+    /// `io_uring`: receive FUSE requests through io_uring.
+    OverIoUring,
     /// `server-port=`: the port of glusterd.
     Port(u16),
     /// `use-readdirp=`: whether a listing also gives the kernel the attributes of its entries.

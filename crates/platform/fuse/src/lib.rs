@@ -94,6 +94,7 @@ pub use directory::{Directory, Entry};
 pub use mount::{FLAGS, Mount, abort, detach, remount, unmount};
 pub use notifier::Notifier;
 pub use request::{Extensions, Label, Malformed, Offer, Operation, Request, Unique};
+pub use ring::Ring;
 pub use rustix::io::Errno;
 pub use rustix::mount::MountFlags;
 pub use server::Server;

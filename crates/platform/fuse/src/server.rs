@@ -98,6 +98,15 @@ impl Server {
         self.sessions[0].transport().set_nonblocking(true)
     }
 
+    /// If io_uring was negotiated, the ring through which an event loop gets all requests but FORGET and INTERRUPT.
+    ///
+    /// # Errors
+    /// From io_uring_setup(2).
+    pub fn ring(&self) -> io::Result<Option<ring::Ring>> {
+        let start = || ring::Ring::new(self.sessions[0].transport().clone(), self.negotiated());
+        self.negotiated().flags.contains(InitFlags::OVER_IO_URING).then(start).transpose()
+    }
+
     /// Polls for the next request after `stop_blocking`. `Ready(None)` means that the file system was
     /// unmounted.
     ///

@@ -20,6 +20,7 @@ use rustc_hash::FxHashMap;
 
 use super::liveness::Liveness;
 use super::{CurrentVolume, Leasing};
+use crate::copiers::Copiers;
 use crate::reactor::{Reactor, Source, Start};
 use crate::sync::locked;
 
@@ -40,6 +41,7 @@ pub fn uptime() -> Duration {
 pub struct Connection {
     socket: Socket,
     reactor: Arc<Reactor>,
+    copiers: Copiers,
     volume: CurrentVolume,
     leasing: Option<Arc<Leasing>>,
     state: Mutex<State>,
@@ -54,6 +56,8 @@ struct State {
     outbox: Outbox,
     /// The socket's send buffer is full, so the reactor watches it for writability.
     is_congested: bool,
+    /// A copier is sending the calls that precede those in `outbox`.
+    is_copying: bool,
     waiting: FxHashMap<u32, (oneshot::Sender<RawReply>, Option<InFlightCall>)>,
     xid: u32,
     /// The number of RPC calls to the brick that have carried a file request, including requests that were
@@ -87,7 +91,7 @@ impl Connection {
     /// `leasing` only if the brick has agreed to grant caching leases.
     pub fn start(
         stream: tls::Stream,
-        reactor: &Arc<Reactor>,
+        (reactor, copiers): (&Arc<Reactor>, Copiers),
         volume: &CurrentVolume,
         leasing: Option<(Arc<Leasing>, Session)>,
     ) -> io::Result<Arc<Self>> {
@@ -97,6 +101,7 @@ impl Connection {
         let connection = Arc::new(Self {
             socket,
             reactor: Arc::clone(reactor),
+            copiers,
             volume: Arc::clone(volume),
             leasing,
             state,
@@ -185,7 +190,7 @@ impl Connection {
 
     fn write(self: &Arc<Self>, state: &mut State, bytes: &[u8], payload: &[u8]) {
         let was_empty = state.outbox.is_empty();
-        if payload.len() <= BATCHED_BYTES_MAX {
+        if payload.len() <= BATCHED_BYTES_MAX || state.is_copying || self.copiers.takes(payload.len()) {
             state.outbox.queue(&[bytes, payload]);
         } else if let Err(why) = state.outbox.send(&self.socket, &[bytes, payload]) {
             return self.fail(state, why);
@@ -195,12 +200,36 @@ impl Connection {
         }
     }
 
-    fn drain(&self, state: &mut State) {
-        if let Err(why) = state.outbox.flush(&self.socket) {
-            self.fail(state, why);
-        } else if state.is_congested == state.outbox.is_empty() {
+    fn drain(self: &Arc<Self>, state: &mut State) {
+        if !state.is_copying && self.copiers.takes(state.outbox.len()) {
+            state.is_copying = true;
+            let (this, outbox): (Arc<Self>, Outbox) = (Arc::clone(self), std::mem::take(&mut state.outbox));
+            self.copiers.run(move || this.copy(outbox));
+        }
+        if !state.is_copying
+            && let Err(why) = state.outbox.flush(&self.socket)
+        {
+            return self.fail(state, why);
+        }
+        self.watch_congestion(state);
+    }
+
+    fn watch_congestion(&self, state: &mut State) {
+        if state.is_congested == (state.is_copying || state.outbox.is_empty()) {
             state.is_congested = !state.is_congested;
             self.reactor.watch_writable(self, state.is_congested);
+        }
+    }
+
+    /// Sends as much as the socket takes, without the connection's lock. The reactor is woken for the rest.
+    fn copy(&self, mut outbox: Outbox) {
+        let sent: io::Result<()> = outbox.flush(&self.socket);
+        let state: &mut State = &mut locked(&self.state);
+        outbox.append(std::mem::take(&mut state.outbox));
+        (state.outbox, state.is_copying) = (outbox, false);
+        match sent {
+            Ok(()) => self.watch_congestion(state),
+            Err(why) => self.fail(state, why),
         }
     }
 
@@ -328,7 +357,7 @@ impl Source for Connection {
         }
     }
 
-    fn flush(&self) {
+    fn flush(self: Arc<Self>) {
         self.drain(&mut locked(&self.state));
     }
 }

@@ -106,7 +106,7 @@ impl BrickConnections {
         let session = |revision: i64| Session::new(revision).with_reclaimed(&reclaims(&reply_dict));
         Connection::start(
             stream,
-            &self.reactor,
+            (&self.reactor, self.copiers()),
             &self.volume,
             self.leasing.get().cloned().zip(reply_dict.number(FEATURE_KEY).map(session)),
         )

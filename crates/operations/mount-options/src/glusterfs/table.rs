@@ -138,6 +138,17 @@ pub static TABLE: Table<Setting> = Table::new(&[
         |_| own(Setting::DeferConnect),
     ),
     Row::implemented(
+        "copy-threads=NUMBER",
+        "Threads for large reads and writes (default: one less than the processors, at most 4)",
+        |value| own(Setting::CopyThreads(value.parse().map_err(|_| "a number from 0 to 255")?)),
+    ),
+    Row::implemented(
+        "io_uring",
+        "Use FUSE over io_uring; the mount then does not survive its daemon. Needs \
+         /sys/module/fuse/parameters/enable_uring",
+        |_| own(Setting::OverIoUring),
+    ),
+    Row::implemented(
         "defer-entries-after=NUMBER",
         "Changes of names in a row after which a thread's further ones are asynchronous (default 16)",
         |value| own(Setting::DeferEntriesAfter(value.parse().map_err(|_| "a number of changes")?)),
