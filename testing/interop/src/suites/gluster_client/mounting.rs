@@ -65,6 +65,15 @@ pub const SCENARIOS: &[Scenario<GlusterContext>] = &[
     scenario("write-behind-is-visible", false, |_| check(Lockstep, "buffered_changes_are_visible")),
     scenario("write-behind-outlives-the-daemon", false, |_| check(Lockstep, "buffers_outlive_the_daemon")),
     scenario("write-behind-reports-errors", false, |_| check(Lockstep, "buffered_errors_are_reported")),
+    scenario("deferral-is-visible", false, |_| check(Lockstep, "deferred_changes_are_visible")),
+    scenario("deferral-predicts-attributes", false, |_| check(Lockstep, "deferred_attributes_are_exact")),
+    scenario("deferral-saves-calls", false, |_| check(Lockstep, "new_files_take_one_call_per_replica")),
+    scenario("deferral-outlives-the-daemon", false, |_| {
+        check(Lockstep, "deferred_changes_outlive_the_daemon")
+    }),
+    scenario("deferral-outlives-the-bricks", false, |_| deferred_across_a_restart()),
+    scenario("deferral-reports-errors", false, |_| deferred_error()),
+    scenario("mount-over-io-uring", false, |_| check(Lockstep, "over_io_uring")),
 ];
 
 const CHECKS: &str = concat!(
@@ -74,6 +83,7 @@ const CHECKS: &str = concat!(
     include_str!("mounting/restarts.py"),
     include_str!("mounting/leases.py"),
     include_str!("mounting/write_behind.py"),
+    include_str!("mounting/deferral.py"),
     include_str!("mounting/settings.py"),
     include_str!("mounting/administration.py"),
     "globals()[sys.argv[1]]()"
@@ -119,6 +129,34 @@ fn merged_writes() -> anyhow::Result<()> {
     call(&pool, "writes_are_merged")?;
     pool.run(0, "gluster volume set v performance.write-behind off")?;
     call(&pool, "writes_are_not_merged")
+}
+
+fn pool_with_a_deferred_change() -> anyhow::Result<Pool> {
+    let pool: Pool = start_pool(&[Lockstep; 2])?;
+    call(&pool, "stop_with_deferred_changes")?;
+    pool.run(0, "! ls -d /srv/b?/d/late").context("the mkdir has not been deferred")?;
+    Ok(pool)
+}
+
+fn deferred_across_a_restart() -> anyhow::Result<()> {
+    let pool: Pool = pool_with_a_deferred_change()?;
+    for server in 0..2 {
+        pool.run(server, "kill -9 $(cat /var/run/gluster/vols/v/*-b?.pid)")?;
+    }
+    call(&pool, "continue_worker")?;
+    pool.run(0, "gluster volume start v force")?;
+    call(&pool, "deferred_change_has_arrived")
+}
+
+fn deferred_error() -> anyhow::Result<()> {
+    let pool: Pool = pool_with_a_deferred_change()?;
+    let chattr = |change: &str| {
+        (0..2).try_for_each(|server| pool.run(server, &format!("chattr {change} /srv/b?/d")).map(drop))
+    };
+    let checked: anyhow::Result<()> = chattr("+i")
+        .and_then(|()| call(&pool, "continue_worker"))
+        .and_then(|()| call(&pool, "deferred_change_has_failed"));
+    chattr("-i").and(checked)
 }
 
 /// A mount of one subvolume must not take that subvolume's hash ranges for layouts with holes.
