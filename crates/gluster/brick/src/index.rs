@@ -131,6 +131,10 @@ impl Index {
             .or_else(|| self.looked_up.lock().unwrap_or_else(PoisonError::into_inner).get(gfid).cloned())
     }
 
+    pub fn is_dirty_index(&self, gfid: &Gfid) -> bool {
+        self.gfids[IndexKind::Dirty as usize] == *gfid
+    }
+
     /// Opens the index directory with this virtual gfid. Returns `None` for an ordinary gfid.
     pub fn open_virtual_directory(&self, gfid: &Gfid) -> Result<Option<Fd>> {
         self.path_of(gfid).map(|index_path| open(&self.root, &index_path)).transpose()

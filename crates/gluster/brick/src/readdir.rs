@@ -41,7 +41,8 @@ impl Brick {
         request: &ReadDir<'_>,
     ) -> Outcome<Listing<Entry<'static>>> {
         let file = self.listed_directory(call, request)?;
-        let mut batch = entries(&file, request.offset, request.size as usize)?;
+        let is_hidden = |name: &[u8]| self.index.is_dirty_index(&file.gfid) && self.is_dirty_by_writer(name);
+        let mut batch = entries(&file, request.offset, request.size as usize, is_hidden)?;
         let errno = batch.errno();
         let count = batch.entries.len();
         // A self-heal daemon that reads the index wants the type of the inode that each gfid names.
@@ -60,7 +61,7 @@ impl Brick {
         request: &ReadDir<'_>,
     ) -> Outcome<Listing<EntryPlus<'static>>> {
         let file = self.listed_directory(call, request)?;
-        let batch = entries(&file, request.offset, request.size as usize)?;
+        let batch = entries(&file, request.offset, request.size as usize, |_| false)?;
         let errno = batch.errno();
         let entries: Vec<_> = batch
             .entries
@@ -83,6 +84,17 @@ impl Brick {
         let _credentials = crate::credentials::CredentialsGuard::assume(call.caller);
         let fd = directory.open(rustix::fs::OFlags::RDONLY | rustix::fs::OFlags::DIRECTORY)?;
         Ok(Arc::new(OpenFile::new(request.gfid, fd, true, Opener::default())))
+    }
+
+    /// Whether the only dirty mark of an indexed file is that of the mount that is writing it. A healer would recall the
+    /// write delegation, and find nothing to do.
+    fn is_dirty_by_writer(&self, name: &[u8]) -> bool {
+        const ONE_DATA_TRANSACTION: [u8; 12] = [0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0];
+        let written =
+            uuid::Uuid::try_parse_ascii(name).ok().filter(|gfid| self.has_connected_writer(gfid.as_bytes()));
+        written
+            .and_then(|gfid| self.inode(gfid.as_bytes()).ok()?.xattr("trusted.afr.dirty").ok()?)
+            .is_some_and(|mark| mark == ONE_DATA_TRANSACTION)
     }
 
     fn kind_of_gfid(&self, name: &[u8]) -> u32 {
@@ -122,12 +134,20 @@ impl Brick {
 
 /// Reads the directory entries after `offset` that fit in `size` bytes. Hides `.glusterfs`, and the base
 /// files to which the entries of the heal index are hard links.
-fn entries(file: &OpenFile, offset: u64, size: usize) -> rustix::io::Result<Batch> {
+fn entries(
+    file: &OpenFile,
+    offset: u64,
+    size: usize,
+    is_hidden: impl Fn(&[u8]) -> bool,
+) -> rustix::io::Result<Batch> {
     let _listing = file.listing.lock().unwrap_or_else(PoisonError::into_inner);
     let (mut entries, mut remaining, mut is_end) = (Vec::new(), size, true);
     file.fd.list(offset, &mut |entry| {
         let name = entry.name;
-        if (file.gfid == ROOT && name == brick::INTERNAL_DIR.as_bytes()) || Index::is_base(name) {
+        if (file.gfid == ROOT && name == brick::INTERNAL_DIR.as_bytes())
+            || Index::is_base(name)
+            || is_hidden(name)
+        {
             return ControlFlow::Continue(());
         }
         let bytes = ENTRY_BYTES + name.len() + 1;

@@ -32,6 +32,10 @@ impl Brick {
         self.leases.table().writing_client(mount)
     }
 
+    pub(crate) fn has_connected_writer(&self, gfid: &Gfid) -> bool {
+        self.leases.table().has_connected_writer(gfid)
+    }
+
     pub(crate) fn is_writer(&self, client: ClientId, gfid: &Gfid) -> bool {
         self.leases.table().writer(gfid) == Some(client)
     }

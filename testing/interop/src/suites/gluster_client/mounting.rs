@@ -124,8 +124,7 @@ fn check(servers: Implementation, function: &str) -> anyhow::Result<()> {
 
 fn merged_writes() -> anyhow::Result<()> {
     let pool: Pool = start_pool(&[Lockstep; 2])?;
-    // The crawls after a volume's start inspect a file that is being written, which recalls its delegation.
-    pool.run(0, "gluster volume set v cluster.self-heal-daemon off")?;
+
     call(&pool, "writes_are_merged")?;
     pool.run(0, "gluster volume set v performance.write-behind off")?;
     call(&pool, "writes_are_not_merged")

@@ -41,6 +41,10 @@ impl LeaseTable {
         self.writers.get(gfid).map(|writer| writer.client)
     }
 
+    pub fn has_connected_writer(&self, gfid: &Gfid) -> bool {
+        self.writers.get(gfid).is_some_and(|writer| writer.disconnected_at.is_none())
+    }
+
     pub fn has_other_writers(&self, client: ClientId) -> bool {
         self.writers.values().any(|writer| writer.client != client)
     }
