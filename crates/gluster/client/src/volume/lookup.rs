@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures_util::future::join_all;
 use gluster_format::Gfid;
 use gluster_format::fop::{Lookup, Request, Stat};
 use gluster_format::iatt::Iatt;
@@ -85,7 +86,13 @@ impl Volume {
         let elsewhere =
             |has_link| Box::pin(self.lookup_everywhere(caller, (parent.gfid, name), hashed, has_link));
         let mut found = match self.subvolumes[at].lookup(caller, place).await {
-            Err(Errno::NOENT | Errno::STALE) if self.is_distributed() => return elsewhere(false).await,
+            Err(Errno::NOENT | Errno::STALE) if self.is_distributed() => {
+                let is_balanced: bool = layout.commit() == Some(self.commit_hash.current());
+                if is_balanced && Box::pin(self.is_absent_elsewhere(caller, place, hashed)).await {
+                    return Err(Errno::NOENT);
+                }
+                return elsewhere(false).await;
+            }
             found => found?,
         };
         let gfid = found.attributes.gfid;
@@ -110,6 +117,14 @@ impl Volume {
             return Box::pin(self.search(caller, place)).await;
         }
         Ok((self.register_inode(at, &found), found.attributes))
+    }
+
+    async fn is_absent_elsewhere(&self, caller: &Caller<'_>, place: Loc<'_>, hashed: usize) -> bool {
+        let others = (0..self.subvolumes.len()).filter(|at| *at != hashed);
+        join_all(others.map(|at| self.subvolumes[at].lookup(caller, place)))
+            .await
+            .iter()
+            .all(|found| matches!(found, Err(Errno::NOENT)))
     }
 
     /// Waits for a client that is changing the name, then repairs it. Assigns a gfid to an entry that was put
