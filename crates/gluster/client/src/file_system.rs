@@ -404,7 +404,7 @@ impl FileSystem {
     ) -> Result<bool, Errno> {
         self.deferral.drain(listing.directory()).await;
         let note = |number: u64, entry: &DirEntry| {
-            self.quick_read.iter().for_each(|it| it.note_listed(entry));
+            self.quick_read.iter().filter(|_| entry.is_leased).for_each(|it| it.note_seen(&entry.attributes));
             take(number, entry)
         };
         self.volume.read_dir(caller, listing, number, note).await

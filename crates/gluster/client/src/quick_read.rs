@@ -1,4 +1,4 @@
-//! Prefetches small files for an application that reads the entries of a listing one after the other.
+//! Prefetches small files for an application that reads the files that it has listed or looked up, in that order.
 //!
 //! *Invariant:* prefetched data is used only if leases prove that the file has not changed since it was requested.
 
@@ -10,12 +10,13 @@ use futures_channel::oneshot;
 use futures_util::FutureExt;
 use futures_util::future::Shared;
 use gluster_format::Gfid;
+use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 use lru::LruCache;
 use rustc_hash::FxHashMap;
 
 use crate::inode::{FILE, kind};
-use crate::{DirEntry, Inode, LogicalTime, ReadBytes, Spawner, Volume};
+use crate::{Inode, LogicalTime, ReadBytes, Spawner, Volume};
 
 const FILE_BYTES_MAX: u32 = 64 << 10;
 const LISTED_MAX: usize = 8192;
@@ -44,7 +45,7 @@ struct Fetch {
     contents: Shared<oneshot::Receiver<Arc<ReadBytes>>>,
 }
 
-/// The small files of the latest listings, in the order in which applications saw them.
+/// The small files of the latest listings and lookups, in the order in which applications saw them.
 #[derive(Default)]
 struct ListingOrder {
     /// Each file, and whether it has been read or requested.
@@ -98,10 +99,9 @@ impl QuickRead {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub fn note_listed(&self, entry: &DirEntry) {
-        let is_small: bool = (1..=u64::from(FILE_BYTES_MAX)).contains(&entry.attributes.size);
-        if entry.is_leased && is_small && kind(entry.attributes.mode) == FILE {
-            self.state().order.add(entry.attributes.gfid);
+    pub fn note_seen(&self, attributes: &Iatt) {
+        if (1..=u64::from(FILE_BYTES_MAX)).contains(&attributes.size) && kind(attributes.mode) == FILE {
+            self.state().order.add(attributes.gfid);
         }
     }
 

@@ -197,7 +197,7 @@ impl Session {
     ) -> InFlightCall {
         let (request, survey) = match purpose {
             CompoundPurpose::Request(request @ Request::Lookup(lookup)) => {
-                (Some(request), self.cache.note_miss(&lookup.parent))
+                (Some(request), self.cache.note_miss(now, &lookup.parent))
             }
             CompoundPurpose::Request(request) => (Some(request), None),
             CompoundPurpose::Survey(survey) => (None, Some(survey.clone())),

@@ -27,7 +27,10 @@ impl FileSystem {
         }
         match &self.sharding {
             Some(sharding) => Box::pin(sharding.lookup(caller, parent, name)).await,
-            None => self.lookup_drained(caller, parent, name).await,
+            None => self
+                .lookup_drained(caller, parent, name)
+                .await
+                .inspect(|(_, found)| self.quick_read.iter().for_each(|it| it.note_seen(found))),
         }
     }
 

@@ -25,8 +25,13 @@ const DIRECTORY_BYTES: usize = 512;
 
 /// After this many lookups in a directory have missed the lease cache, the first page of its entries is
 /// prefetched.
-const MISSES_BEFORE_SURVEY: u32 = 4;
+const MISSES_BEFORE_SURVEY: u32 = 5;
 const NAMES_PER_PREFETCH: u32 = 256;
+/// This many misses without a pause are a walk through a tree, as by `git status`. A directory's first miss then
+/// prefetches a small page.
+const MISSES_OF_A_WALK: u32 = 16;
+const WALK_PAUSE_MAX: Duration = Duration::from_millis(100);
+const NAMES_PER_WALK: u32 = 16;
 const NAMES_PER_PAGE: u32 = 2048;
 
 /// The lease on a larger file is kept until it is recalled, because the kernel's pages go with it.
@@ -81,6 +86,8 @@ pub(super) struct Cache {
     pub bytes_max: usize,
     activity: ActivityTable,
     name_changes: NameChanges,
+    /// The number of lookups that have missed since the last pause, and the time of the latest.
+    walk: (u32, Duration),
     /// Leases that the brick has recalled and that are not returned yet.
     recalled: BTreeSet<Gfid>,
     /// Leases that were evicted or unusable but are not returned yet, with the time at which they were
@@ -96,6 +103,7 @@ impl Default for Cache {
             bytes_max: 16 << 20,
             activity: ActivityTable::default(),
             name_changes: NameChanges::default(),
+            walk: (0, Duration::ZERO),
             recalled: BTreeSet::new(),
             dropped: BTreeMap::new(),
         }
@@ -184,11 +192,16 @@ impl Cache {
 
     /// Counts a lookup in `directory` that missed the cache. After enough misses, returns a request to
     /// prefetch the directory's entries, which the caller sends along with the lookup.
-    pub fn note_miss(&mut self, directory: &Gfid) -> Option<Survey> {
-        let names = self.leases.peek_mut(directory)?.names.as_mut()?;
-        names.misses = names.misses.saturating_add(1);
-        let offset = names.next_offset().filter(|_| names.misses == MISSES_BEFORE_SURVEY)?;
-        Some(Survey { directory: *directory, offset, names_max: NAMES_PER_PREFETCH })
+    pub fn note_miss(&mut self, now: Duration, directory: &Gfid) -> Option<Survey> {
+        self.walk = (if now > self.walk.1 + WALK_PAUSE_MAX { 1 } else { self.walk.0.saturating_add(1) }, now);
+        self.edit(directory, |lease| lease.names().misses = lease.names().misses.saturating_add(1));
+        let names: &Names = self.names(directory)?;
+        let names_max: u32 = match names.misses {
+            1 if self.walk.0 > MISSES_OF_A_WALK => NAMES_PER_WALK,
+            MISSES_BEFORE_SURVEY => NAMES_PER_PREFETCH,
+            _ => return None,
+        };
+        Some(Survey { directory: *directory, offset: names.next_offset()?, names_max })
     }
 
     /// Applies an AFR pre-op or post-op to the cached dirty xattr, and returns the changelog counters that
