@@ -62,6 +62,7 @@ fn volume(subvolumes: usize, replication: Replication) -> Shape {
         locks_eagerly: true,
         writes_behind: false,
         defers_after: None,
+        is_hasty: false,
         ..Shape::new(0)
     }
 }

@@ -85,6 +85,8 @@ pub struct Shape {
     pub writes_behind: bool,
     /// The mount option `defer-entries-after`, or `None` for `dirsync`.
     pub defers_after: Option<u32>,
+    /// Applications hardly pause, and close many files at once, so that deferred operations pile up.
+    pub is_hasty: bool,
 }
 
 impl Shape {
@@ -127,9 +129,30 @@ impl Shape {
             locks_eagerly: true,
             writes_behind: Rng::new(seed, 5).chance(80),
             defers_after: Rng::new(seed, 6).pick(&[None, Some(0), Some(0), Some(0), Some(2)]),
+            is_hasty: false,
         };
         let dispersal: &mut Rng = &mut Rng::new(seed, 4);
-        if dispersal.chance(30) { shape.dispersed(dispersal) } else { shape }
+        if dispersal.chance(30) {
+            shape.dispersed(dispersal)
+        } else if shape.buffers_writes() && dispersal.chance(40) {
+            shape.hasty(dispersal)
+        } else {
+            shape
+        }
+    }
+
+    fn hasty(mut self, rng: &mut Rng) -> Self {
+        self.actions.extend([Action::Mkdir, Action::Rmdir, Action::Unlink].repeat(3));
+        let subvolumes: usize = self.subvolumes.max(rng.pick(&[1, 2]));
+        Self {
+            is_hasty: true,
+            leasing: u64::MAX,
+            defers_after: Some(0),
+            mounts: rng.pick(&[1, 1, 2]),
+            steps: self.steps + 10,
+            subvolumes,
+            ..self
+        }
     }
 
     fn dispersed(self, rng: &mut Rng) -> Self {

@@ -97,7 +97,7 @@ impl Mount {
     /// its total number of operations.
     pub async fn work(&self) {
         loop {
-            self.pause_for_rebalance(6 * MS).await;
+            self.pause_for_rebalance(self.think_time(6 * MS)).await;
             let (action, outage) = {
                 let world = &mut *self.world();
                 let Some(left) = world.steps_left.checked_sub(1) else { return };
@@ -120,6 +120,10 @@ impl Mount {
         if rebalancer_wakes > now {
             self.sleep(rebalancer_wakes - now + self.random(longest)).await;
         }
+    }
+
+    fn think_time(&self, usual: u64) -> u64 {
+        if self.world().shape.is_hasty { usual / 16 } else { usual }
     }
 
     /// Picks a random existing directory of the simulated volume, by walking down from the root.
@@ -310,14 +314,15 @@ impl Mount {
     ) -> Result<(), Errno> {
         // The first write is never buffered.
         let uses_max: u64 = if self.world().shape.buffers_writes() { 8 } else { 4 };
+        let is_hasty: bool = self.world().shape.is_hasty;
         let mut unconfirmed: Vec<Id> = Vec::new();
-        for turn in 0..uses.map_or_else(|| 1 + self.random(uses_max) as usize, <[FileOp]>::len) {
+        for turn in 0..uses.map_or_else(|| if is_hasty && self.random(2) == 0 { self.random(2) } else { 1 + self.random(uses_max) } as usize, <[FileOp]>::len) {
             let how = uses.map_or_else(|| self.random_use(), |uses| uses[turn]);
             if let Err(errno) = self.use_once(file, handle, how, &mut unconfirmed).await {
                 self.check_error_has_cause(errno);
             }
             // Occasionally pause for longer than a client keeps an idle eager lock.
-            self.pause(if self.random(30) == 0 { 3 * S } else { 3 * MS }).await;
+            self.pause(if self.random(30) == 0 { 3 * S } else { self.think_time(3 * MS) }).await;
         }
         let flushed = self.volume.flush(&self.caller, handle).await;
         self.volume.release(handle).await;

@@ -39,17 +39,9 @@ impl Volume {
         loop {
             let epoch: u64 = self.transport.epoch();
             let outcome: Result<T, Errno> = attempt().await;
-            // A stale brick's error hides the absence of a good one.
-            let may_pass: bool = matches!(
-                outcome,
-                Err(Errno::NOTCONN
-                    | Errno::IO
-                    | Errno::STALE
-                    | Errno::NOENT
-                    | Errno::EXIST
-                    | Errno::NOTEMPTY)
-            );
-            if !may_pass || self.has_had_all_bricks_since(epoch) {
+            // Any other error may be a stale brick's, which hides the absence of a good one.
+            let is_final: bool = matches!(outcome, Ok(_) | Err(Errno::NOSPC | Errno::DQUOT | Errno::FBIG));
+            if is_final || self.has_had_all_bricks_since(epoch) {
                 return outcome;
             }
             while self.transport.epoch() == epoch {
