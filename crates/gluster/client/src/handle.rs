@@ -1,9 +1,10 @@
 //! Open files: the bricks' descriptors, and the POSIX locks held through them.
 
 use std::ops::{Deref, Index};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use gluster_format::fop::{ANONYMOUS_FD, LockRange};
+use gluster_format::rpc::CallTime;
 
 use crate::connection_snapshot::ConnectionSnapshot;
 use crate::inode::Inode;
@@ -99,6 +100,8 @@ struct HandleState {
     degraded_uses: u32,
     /// The flags of open(2) that a layer above DHT implements, and the bricks must not see.
     withheld_flags: u32,
+    /// The timestamp of a write that is in flight.
+    write_time: Weak<CallTime>,
 }
 
 impl Handle {
@@ -111,6 +114,7 @@ impl Handle {
             is_closed: false,
             degraded_uses: 0,
             withheld_flags: 0,
+            write_time: Weak::new(),
         };
         let handle = Arc::new(Self {
             inode,
@@ -204,6 +208,17 @@ impl Handle {
         let is_degraded: bool = opened.fds.is_open() && opened.fds.contains(&ANONYMOUS_FD);
         opened.degraded_uses = opened.degraded_uses.wrapping_add(is_degraded.into());
         is_degraded && opened.degraded_uses.is_multiple_of(INTERVAL)
+    }
+
+    /// The timestamp for a write: `now`, or that of a write which is still in flight. Bricks then skip most updates of the
+    /// stored times, each of which locks the inode against direct I/O. The write must keep the result until it ends.
+    pub(crate) fn write_time(&self, now: CallTime) -> Arc<CallTime> {
+        let shared: &mut Weak<CallTime> = &mut self.opened().write_time;
+        let own: Arc<CallTime> = Arc::new(shared.upgrade().map_or(now, |running| *running));
+        if shared.strong_count() == 0 {
+            *shared = Arc::downgrade(&own);
+        }
+        own
     }
 
     pub(crate) fn close(&self) {

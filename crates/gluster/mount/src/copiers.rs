@@ -11,12 +11,23 @@ const BYTES_MIN: usize = 128 << 10;
 
 type Job = Box<dyn FnOnce() + Send>;
 
+/// Keeps malloc from returning the buffer of each transfer to the kernel. Its page faults cost as much as the copy.
+fn keep_freed_memory() {
+    #[cfg(target_env = "gnu")]
+    // SAFETY: the calls take only numbers.
+    unsafe {
+        libc::mallopt(libc::M_MMAP_THRESHOLD, 4 << 20);
+        libc::mallopt(libc::M_TRIM_THRESHOLD, 16 << 20);
+    }
+}
+
 /// A fixed number of threads, which end when all clones of this have been dropped.
 #[derive(Clone, Default)]
 pub struct Copiers(Option<Sender<Job>>);
 
 impl Copiers {
     pub fn start(count: usize) -> io::Result<Self> {
+        keep_freed_memory();
         let (sender, receiver) = channel::<Job>();
         let receiver: Arc<Mutex<Receiver<Job>>> = Arc::new(receiver.into());
         for _ in 0..count {

@@ -207,12 +207,10 @@ impl Descriptor for Local {
     }
 
     fn write(&self, offset: u64, bytes: &[u8]) -> Result<usize> {
-        match rustix::io::pwrite(&self.fd, bytes, offset) {
-            Err(Errno::INVAL) if self.is_direct() => {
-                rustix::io::pwrite(&self.fd, &block::Buffer::copy_of(bytes)[..], offset)
-            }
-            other => other,
+        if self.is_direct() {
+            return rustix::io::pwrite(&self.fd, &block::Buffer::copy_of(bytes)[..], offset);
         }
+        rustix::io::pwrite(&self.fd, bytes, offset)
     }
 
     fn copy(&self, mut offset: u64, to: &dyn Descriptor, mut to_offset: u64, size: usize) -> Result<usize> {

@@ -4,7 +4,7 @@
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{Effect, Footprint, Listing, OpenDir, ReadDir, Request};
 use gluster_format::lease::{Binding, Facts, Grant, Page, Statement, Survey, is_in_facts};
-use gluster_format::{Gfid, brick};
+use gluster_format::{Gfid, brick, deferral};
 use rustix::fs::FileType;
 use rustix::io::{Errno, Result};
 
@@ -33,7 +33,13 @@ impl Brick {
         if matches!(reach.effect, Effect::Reads | Effect::Locks) {
             return statement;
         }
-        statement.grants.0.iter_mut().for_each(|grant| self.add_facts(grant));
+        // The client discards the facts of changes that overlap, as those of a batch do.
+        let is_overlapped: bool = match incoming.request {
+            Request::Write(it) => self.leases.table().is_busy(&it.gfid),
+            Request::Unlink(it) => it.xdata.contains(deferral::KEY),
+            _ => false,
+        };
+        statement.grants.0.iter_mut().filter(|_| !is_overlapped).for_each(|grant| self.add_facts(grant));
         statement.names.0.extend(reach.names().filter_map(|(directory, name)| {
             Some(Binding {
                 directory,

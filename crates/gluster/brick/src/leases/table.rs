@@ -22,7 +22,7 @@ const LEASES_MAX: usize = 512 << 10;
 /// return leases.
 const PARKED_BYTES_MAX: usize = 256 << 20;
 
-/// An inode is contended after this many recalls in a row. Fewer occur when one client continues another's work.
+/// An inode is contended after this many recalls at most a tick apart. Fewer occur when one client continues another's work.
 const CONTENDED_RECALLS: u32 = 3;
 
 /// A contended inode is not leased again until it has been unchanged, or used by only one client, for this long.
@@ -39,6 +39,7 @@ struct Holder {
 #[derive(Debug)]
 struct Contention {
     recalls: u32,
+    recalled_at: Duration,
     last_client: ClientId,
     shared_at: Duration,
     changed_at: Duration,
@@ -137,9 +138,22 @@ impl LeaseTable {
     }
 
     fn contend(&mut self, last_client: ClientId, gfid: Gfid, new_recalls: u32) {
-        let recalls: u32 = self.contended.get(&gfid).map_or(0, |it| it.recalls).saturating_add(new_recalls);
-        self.contended
-            .insert(gfid, Contention { recalls, last_client, shared_at: self.now, changed_at: self.now });
+        let recalls: u32 = self
+            .contended
+            .get(&gfid)
+            .filter(|it| it.recalls >= CONTENDED_RECALLS || self.now <= it.recalled_at + TICK)
+            .map_or(0, |it| it.recalls)
+            .saturating_add(new_recalls);
+        self.contended.insert(
+            gfid,
+            Contention {
+                recalls,
+                recalled_at: self.now,
+                last_client,
+                shared_at: self.now,
+                changed_at: self.now,
+            },
+        );
     }
 
     /// Records an access to an inode and returns whether the inode is contended.
@@ -177,6 +191,10 @@ impl LeaseTable {
     /// state.
     pub fn has_lagging(&self) -> bool {
         !self.lagging.is_empty()
+    }
+
+    pub fn is_busy(&self, gfid: &Gfid) -> bool {
+        self.busy.iter().any(|(busy, _)| busy == gfid)
     }
 
     pub fn end_operation(&mut self, client: ClientId, inodes: &[Gfid]) {

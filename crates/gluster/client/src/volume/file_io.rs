@@ -9,7 +9,7 @@ use gluster_format::fop::{
     ReadReply, Release, Reply, Request, Seek, SeekOffset, Target, Truncate, Write, ZeroFill,
 };
 use gluster_format::iatt::Iatt;
-use gluster_format::rpc::Caller;
+use gluster_format::rpc::{CallTime, Caller};
 
 use super::{CTIME, MTIME, Volume};
 use crate::Errno;
@@ -316,6 +316,9 @@ impl Volume {
         offset: u64,
         bytes: &[u8],
     ) -> Result<Iatt, Errno> {
+        let (s, nsec): (u64, u32) = self.transport.now();
+        let time: Arc<CallTime> = handle.write_time(CallTime { s, nsec, changes: 0 });
+        let caller: &Caller<'_> = &Caller { time: caller.time.or(Some(*time)), ..caller.clone() };
         self.change_open_file(caller, handle, DataChange::Write { offset, bytes }).await
     }
 
