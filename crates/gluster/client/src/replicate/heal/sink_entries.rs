@@ -99,6 +99,11 @@ impl Replicate {
                 // A directory with a reserved gfid can be created again while its predecessor is parked. Such a
                 // directory is never renamed, so no other name needs it.
                 Err(Errno::NOTEMPTY | Errno::EXIST) if reserved_gfid(parent, name).is_some() => {}
+                // DHT has recreated the directory from another subvolume, and no handle leads to the parked one.
+                Err(Errno::NOTEMPTY | Errno::EXIST) => {
+                    self.healer(sink).remove_internal_entry(anonymous_dir.gfid, &parked, true).await;
+                    return self.rename_on(job, sink, (parent, name), (anonymous_dir.gfid, &parked)).await;
+                }
                 moved => return moved,
             }
         }
