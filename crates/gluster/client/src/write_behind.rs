@@ -225,8 +225,7 @@ impl WriteBehind {
             }
             let mut batch: Vec<Change> = self.with_queue(gfid, Queue::take_batch).unwrap_or_default();
             overdue = overdue.saturating_sub(batch.len());
-            let outcome: Result<(), Errno> =
-                self.volume.outlast_outage(async || change::apply(&self.volume, inode, &batch).await).await;
+            let outcome: Result<(), Errno> = change::apply(&self.volume, inode, &batch).await;
             let state: &mut State = &mut locked(&self.state);
             let queue: &mut Queue = state.queues.get_mut(gfid).expect("only this task removes the queue");
             match outcome {

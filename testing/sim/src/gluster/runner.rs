@@ -7,6 +7,7 @@ use futures_util::FutureExt;
 use futures_util::future::{LocalBoxFuture, Shared};
 use futures_util::task::LocalSpawnExt;
 use gluster_client::{BrickPosition, Errno, Graph, RebalancePlan, RebalanceProgress, Spawner};
+use gluster_format::write_delegation::GRACE;
 
 use super::mount::Mount;
 use super::shape::{Phase, Shape};
@@ -83,6 +84,10 @@ impl Runner {
         scenario(self);
         self.world.lock().injects_faults = false;
         self.await_buffers();
+        if self.world.lock().write_buffers.has_lost_a_mount() {
+            // A mount's background heal may be waiting for its delegations, with locks that a crawl needs.
+            self.wait(GRACE.as_nanos() as u64);
+        }
         self.wait(2 * S + 100 * MS);
         self.world.lock().note(|| "== at rest".into());
 

@@ -58,6 +58,10 @@ impl WriteBuffers {
         self.stored.values_mut().for_each(|it| it.is_exposed = true);
     }
 
+    pub fn has_lost_a_mount(&self) -> bool {
+        !self.power_cuts.is_empty()
+    }
+
     pub fn is_empty(&self) -> bool {
         self.stored.is_empty()
     }

@@ -1,5 +1,8 @@
 //! Sends deferred entry operations to the bricks. The delegations have kept other clients away since the operation was
 //! checked, so nothing is looked up again, and each request can be repeated.
+//!
+//! A brick that misses an attempt may have the inode from an earlier one, so it is blamed only for the name. Self-heal
+//! marks the inode if it has to create it.
 
 use std::sync::Arc;
 
@@ -20,7 +23,7 @@ use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
 use crate::deferral::Effect;
 use crate::handle::Fds;
-use crate::inode::{DIRECTORY, FILE};
+use crate::inode::FILE;
 use crate::layout::{HashRange, LAYOUT, Layout, MDS};
 use crate::replicate::{HeldLocks, Loc, Replies, Transaction};
 use crate::{Errno, Handle, Inode};
@@ -169,8 +172,7 @@ impl Volume {
             let flags: u32 = handle.map_or(0, |handle| handle.flags);
             Request::Create(Create { parent, flags, mode: file.mode, umask: 0, name: name.clone(), xdata })
         };
-        let change: Transaction<'_> =
-            Transaction { creates: Some((gfid, FILE)), ..self.entry_transaction(at, parent, name) };
+        let change: Transaction<'_> = self.entry_transaction(at, parent, name);
         let replies: Replies =
             self.subvolumes[at].transact(&caller(header, (s, nsec), PARENT_TIMES), change, request).await?;
         let connected: ConnectionSnapshot = replies.connected.clone().ok_or(Errno::NOTCONN)?;
@@ -197,7 +199,7 @@ impl Volume {
         target: &Target<'_>,
         is_mds: bool,
     ) -> Result<(), Errno> {
-        let &Header { gfid, parent, mode, ref name, .. } = header;
+        let &Header { parent, mode, ref name, .. } = header;
         let mut xdata: Dict<'_> = xdata(header);
         if is_mds {
             xdata.push(MDS.as_bytes(), Value::Binary(vec![0; 4].into()));
@@ -207,8 +209,7 @@ impl Volume {
         }
         let request =
             |_| Request::MkDir(MkDir { parent, mode, umask: 0, name: name.clone(), xdata: xdata.clone() });
-        let change: Transaction<'_> =
-            Transaction { creates: Some((gfid, DIRECTORY)), ..self.entry_transaction(at, parent, name) };
+        let change: Transaction<'_> = self.entry_transaction(at, parent, name);
         let caller: Caller<'_> =
             caller(header, header.time.clone().into(), CTIME | MTIME | ATIME | PARENT_TIMES);
         self.subvolumes[at].transact(&caller, change, request).await.map(drop)

@@ -127,8 +127,22 @@ impl Change {
     }
 }
 
-/// Sends a batch to the bricks: its writes in parallel, or its attributes in one call.
+/// Sends a batch to the bricks, waiting for those that are briefly away.
 pub(super) async fn apply(volume: &Volume, inode: &Arc<Inode>, batch: &[Change]) -> Result<(), Errno> {
+    let attempt = async || match send(volume, inode, batch).await {
+        // Interrupted attempts can leave every brick blamed, and the delegation keeps the self-heal daemon away.
+        Err(Errno::IO)
+            if Box::pin(volume.subvolumes()[inode.subvolume()].heal_now(inode.gfid)).await.is_ok() =>
+        {
+            Box::pin(send(volume, inode, batch)).await
+        }
+        outcome => outcome,
+    };
+    volume.outlast_outage(attempt).await
+}
+
+/// Sends a batch's writes in parallel, or its attributes in one call.
+async fn send(volume: &Volume, inode: &Arc<Inode>, batch: &[Change]) -> Result<(), Errno> {
     if let Some(last) = batch.last().filter(|last| last.range().is_none()) {
         let merged: SetAttributes =
             batch.iter().fold(SetAttributes::default(), |all, it| it.attributes_after(all));

@@ -42,9 +42,7 @@ pub(crate) async fn replay(volume: &Volume, inherited: Vec<Box<dyn Buffer>>) -> 
 async fn apply_all(volume: &Volume, gfid: Gfid, changes: &mut VecDeque<Change>) -> Result<(), Errno> {
     let inode: Arc<Inode> = volume.outlast_outage(async || volume.resolve(gfid).await).await?;
     while let Some(oldest) = changes.front() {
-        volume
-            .outlast_outage(async || change::apply(volume, &inode, std::slice::from_ref(oldest)).await)
-            .await?;
+        change::apply(volume, &inode, std::slice::from_ref(oldest)).await?;
         changes.drain(..1).for_each(|done| done.into_buffer().discard());
     }
     volume.release_eager_lock_of(&inode).await;
