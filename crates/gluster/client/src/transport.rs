@@ -68,6 +68,11 @@ pub trait Transport: Send + Sync {
     /// The wall-clock time, as seconds and nanoseconds since the Unix epoch.
     fn now(&self) -> (u64, u32);
 
+    /// Whether changes carry that time to the bricks (`features.ctime`).
+    fn stamps_changes(&self) -> bool {
+        true
+    }
+
     /// Returns a receiver that completes after `duration`.
     fn sleep(&self, duration: Duration) -> oneshot::Receiver<()>;
 

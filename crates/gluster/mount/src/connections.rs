@@ -398,6 +398,10 @@ impl Transport for BrickConnections {
         (since.as_secs(), since.subsec_nanos())
     }
 
+    fn stamps_changes(&self) -> bool {
+        self.times.load(Relaxed) != TimestampMode::None as u8
+    }
+
     fn sleep(&self, duration: Duration) -> oneshot::Receiver<()> {
         self.reactor.after(duration)
     }

@@ -199,8 +199,8 @@ impl Handler {
     /// Switches to a new graph, and carries over the inodes and files that the kernel has open.
     pub async fn switch_graph(&self, volume: &Arc<FileSystem>) {
         // Files that are open in one graph would not see what the other has buffered.
-        volume.stop_buffering().await;
         self.volume().await.stop_buffering().await;
+        volume.stop_buffering().await;
         let mut current = self.current.write().await;
         let before = std::mem::replace(&mut *current, Arc::clone(volume));
         self.is_distributed.store(volume.is_distributed(), Relaxed);

@@ -15,6 +15,7 @@ use crate::{Errno, Inode, LogicalTime};
 impl Deferral {
     /// Counts a change in a directory, and prepares to defer it. Returns `None` if it must not be.
     pub(super) async fn prepare(&self, caller: &Caller<'_>, directory: Gfid) -> Option<()> {
+        self.volume.transport().stamps_changes().then_some(())?;
         let (s, nsec): (u64, u32) = self.volume.transport().now();
         self.state().bursts.note_change(caller.pid, Duration::new(s, nsec)).then_some(())?;
         loop {

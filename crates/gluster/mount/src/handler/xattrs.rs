@@ -68,6 +68,7 @@ impl Handler {
                 sized(uuid::Uuid::from_bytes(inode.gfid).to_string().into_bytes(), args.size)
             }
             Operation::Getxattr(args, name) if name == COUNTS => {
+                volume.await_all_deferred().await;
                 let (requests, calls) = (self.traffic.requests(), self.connections.calls());
                 let waiters = locked(&self.waiters).count();
                 sized(
