@@ -152,7 +152,11 @@ impl Volume {
                     Err(Errno::EXIST) => return Err(Errno::AGAIN),
                     made => made?,
                 }
-                copy_directory_metadata(model, copy).await?;
+                match copy_directory_metadata(model, copy).await {
+                    // The model is in split brain, which can be resolved only if the lookup succeeds.
+                    Err(Errno::IO) => {}
+                    copied => copied?,
+                }
                 layout.ranges[*at] = Some(part);
             }
             Ok(None)
