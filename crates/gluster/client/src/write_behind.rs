@@ -121,8 +121,7 @@ impl WriteBehind {
     pub async fn close(&self, handle: &Handle) {
         if handle.is_writable() {
             self.drain(handle.inode.gfid).await;
-        }
-        if handle.writer.replace_pid(None).is_some() {
+            handle.writer.set_pid(None);
             self.replicas(&handle.inode).end_write_delegation(handle.inode.gfid);
         }
     }
@@ -144,7 +143,7 @@ impl WriteBehind {
         if !self.is_enabled || handle.flags & O_DSYNC != 0 || handle.has_lost_locks() {
             return Ok(None);
         }
-        handle.writer.replace_pid(Some(caller.pid));
+        handle.writer.set_pid(Some(caller.pid));
         // A brick ignores the offset on a descriptor with `O_APPEND`, and the write could not be repeated.
         let appends: bool = handle.flags & O_APPEND != 0;
         let origin: Origin = Origin { handle: (!appends).then(|| Arc::clone(handle)), ..self.origin(caller) };

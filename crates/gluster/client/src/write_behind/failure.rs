@@ -76,8 +76,8 @@ impl WriterState {
         locked(&self.0).pid
     }
 
-    pub(super) fn replace_pid(&self, pid: Option<i32>) -> Option<i32> {
-        std::mem::replace(&mut locked(&self.0).pid, pid)
+    pub(super) fn set_pid(&self, pid: Option<i32>) {
+        locked(&self.0).pid = pid;
     }
 
     /// Reports that the deferred creation of the file has failed.
