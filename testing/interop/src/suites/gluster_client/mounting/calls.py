@@ -83,7 +83,7 @@ def calls_beside_the_real_client():
     for what, real, ours in rows: print(f'{what:28} the real client {real:2} calls, ours {ours:2}')
     # Ours confirms a missing name on all four bricks, where the real client trusts a layout that a rebalance may have changed.
     # Unlink and rename also confirm their names and the layout under a lock: otherwise they can remove a file that another client has just made.
-    assert all(ours <= real + {'unlink': 20}.get(what, 4) for what, real, ours in rows)
+    assert all(ours <= real + {'missing name': 2, 'mkdir': 2, 'unlink': 20}.get(what, 0) for what, real, ours in rows)
 
 def leases_outlast_timeouts():
     """Cached results outlast a lease term without new calls, and another client's changes are still visible at once."""
