@@ -90,8 +90,6 @@ fn wait(ring: &mut IoUring<squeue::Entry128>) -> io::Result<i32> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::abi::{InitFlags, opcode};
-    use crate::request::Operation;
 
     #[test]
     fn processors_are_counted() {
@@ -99,19 +97,5 @@ mod tests {
         assert_eq!(processors("0,2-5,8"), Some(6));
         assert_eq!(processors("3-1"), None);
         assert_eq!(processors(""), None);
-    }
-
-    #[test]
-    fn a_request_is_put_together() {
-        let mut taken = Headers::new_zeroed();
-        let head = InHeader { len: 46, opcode: opcode::LOOKUP, unique: 4, nodeid: 1, ..InHeader::default() };
-        taken.in_out[..size_of::<InHeader>()].copy_from_slice(head.as_bytes());
-        taken.entry.payload_bytes = 6;
-        let mut payload = Buffer::new(4096);
-        payload[..6].copy_from_slice(b"hello\0");
-        let negotiated = Negotiated { minor: 45, flags: InitFlags::default(), max_write_bytes: 4096 };
-        let message = message(&taken, payload, negotiated);
-        let request = message.request().unwrap();
-        assert!(matches!(request.operation, Operation::Lookup(name) if name == "hello"));
     }
 }

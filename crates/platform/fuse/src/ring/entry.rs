@@ -226,3 +226,24 @@ fn message(taken: &Headers, mut payload: Buffer, negotiated: Negotiated) -> Mess
     let len = headroom + (taken.entry.payload_bytes as usize).min(payload.capacity());
     Message::new(payload, headroom, len, negotiated.flags)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::abi::{InitFlags, opcode};
+    use crate::request::Operation;
+
+    #[test]
+    fn a_request_is_put_together() {
+        let mut taken = Headers::new_zeroed();
+        let head = InHeader { len: 46, opcode: opcode::LOOKUP, unique: 4, nodeid: 1, ..InHeader::default() };
+        taken.in_out[..size_of::<InHeader>()].copy_from_slice(head.as_bytes());
+        taken.entry.payload_bytes = 6;
+        let mut payload = Buffer::new(4096);
+        payload[..6].copy_from_slice(b"hello\0");
+        let negotiated = Negotiated { minor: 45, flags: InitFlags::default(), max_write_bytes: 4096 };
+        let message = message(&taken, payload, negotiated);
+        let request = message.request().unwrap();
+        assert!(matches!(request.operation, Operation::Lookup(name) if name == "hello"));
+    }
+}
