@@ -18,7 +18,7 @@ const BLOCK_WEIGHT: usize = 8;
 
 /// Sinks are flushed after this many blocks, because a backlog of dirty pages would delay applications'
 /// fsync(2).
-const BLOCKS_PER_FLUSH: usize = 16;
+const BLOCKS_PER_FLUSH: usize = 4;
 
 /// The source brick and the sinks that were chosen for healing a file's data.
 struct DataHealPlan {
