@@ -95,7 +95,10 @@ impl Volume {
         *seen = target.as_ref().map(|target| target.gfid);
         expected.check(target.as_deref())?;
         match &target {
-            Some(target) if target.gfid == source.gfid => return Ok(()),
+            // An absent brick may have missed the interrupted rename that gave the file this name.
+            Some(target) if target.gfid == source.gfid => {
+                return Box::pin(self.blame_disconnected_bricks(to.gfid, new)).await;
+            }
             Some(target) if target.is_directory() && !source.is_directory() => return Err(Errno::ISDIR),
             Some(target) if !target.is_directory() && source.is_directory() => return Err(Errno::NOTDIR),
             _ => {}

@@ -245,3 +245,12 @@ fn a_parked_file_gets_the_name_that_its_brick_has_lost_in_a_power_cut() {
          power b1; cut b1; c1 Write b; mend",
     );
 }
+
+#[test]
+fn a_rename_between_links_of_one_file_blames_an_absent_brick() {
+    check(
+        &volume(1, Three),
+        "c0 Write a; c0 Write b; c0 Link b c; on c0>b0 Rename: kill b1, kill c0; c0 Rename b a
+         cut b1; c0 Rename c a; mend; c0 List",
+    );
+}
