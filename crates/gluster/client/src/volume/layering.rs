@@ -234,7 +234,13 @@ impl Volume {
             let change = async {
                 let found: LookupResult = self.lookup_file(at, gfid, fds).await?;
                 let new: [u64; N] = update(&found.requested)?;
-                let after: Iatt = self.set_counters((at, &held), fds, found, (key, new)).await?;
+                let (mut after, is_exact): (Iatt, bool) =
+                    self.set_counters((at, &held), fds, found, (key, new)).await?;
+                if !is_exact && self.dispersal.is_some() {
+                    // A disperse set that has lost a brick since the lookup may have settled on another value.
+                    let found: LookupResult = Box::pin(self.lookup_file(at, gfid, fds)).await?;
+                    (after, _) = Box::pin(self.set_counters((at, &held), fds, found, (key, new))).await?;
+                }
                 let Some(to) = self.migration_destination(inode, at, &after).await? else {
                     return Ok((new, Some(after)));
                 };
@@ -261,20 +267,20 @@ impl Volume {
         let change = async {
             self.set_counters((to, &held), None, self.lookup_file(to, gfid, None).await?, counters).await
         };
-        let done: Result<Iatt, Errno> = change.await;
+        let done: Result<(Iatt, bool), Errno> = change.await;
         self.subvolumes[to].unlock(held);
         done.map(drop)
     }
 
     /// Brings the counters from the values that were `found` under the metadata lock to `new`. Returns the
-    /// file's attributes, with its mode at that moment.
+    /// file's attributes, with its mode at that moment, and whether the result is `new`.
     async fn set_counters<const N: usize>(
         &self,
         (at, held): (usize, &HeldLocks<'_>),
         fds: Option<&Fds>,
         found: LookupResult,
         (key, new): (&str, [u64; N]),
-    ) -> Result<Iatt, Errno> {
+    ) -> Result<(Iatt, bool), Errno> {
         if found.readable.is_split_brain() {
             return Err(Errno::IO);
         }
@@ -286,7 +292,7 @@ impl Volume {
         let differences: Vec<(usize, Vec<u8>)> =
             found.requested.all_values(key).map(|(member, old)| (member, difference(old))).collect();
         if found.requested.is_complete() && differences.iter().flat_map(|it| &it.1).all(|byte| *byte == 0) {
-            return Ok(found.attributes);
+            return Ok((found.attributes, true));
         }
         let (gfid, first): (Gfid, &(usize, Vec<u8>)) =
             (found.attributes.gfid, differences.first().ok_or(Errno::IO)?);
@@ -306,8 +312,11 @@ impl Volume {
         let replies: Replies =
             self.subvolumes[at].transact_locked(held, &Caller::default(), &change, request).await?;
         let answer = replies.into_best(found.readable.metadata)?;
-        let mode: Option<i64> = answer.decode::<Reply<'_, Values<'_>>>()?.0.xdata.number(WITH_MODE);
-        Ok(Iatt { mode: mode.map_or(found.attributes.mode, |mode| mode as u32), ..found.attributes })
+        let reply: Reply<'_, Values<'_>> = answer.decode()?.0;
+        let mode: u32 = reply.xdata.number(WITH_MODE).map_or(found.attributes.mode, |mode| mode as u32);
+        let is_exact: bool =
+            difference(reply.body.values.get(key).and_then(Value::as_bytes)).iter().all(|byte| *byte == 0);
+        Ok((Iatt { mode, ..found.attributes }, is_exact))
     }
 
     /// Asks every brick for a file. Fails with ENOTCONN if a subvolume has no quorum.
