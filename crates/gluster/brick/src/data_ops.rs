@@ -22,10 +22,13 @@ use crate::migration;
 use crate::object::Object;
 use crate::outcome::{Outcome, Success};
 use crate::upcall::UP_WRITE_FLAGS;
-use crate::{Brick, Call};
+use crate::{Brick, Call, Payload};
 
 /// The largest READ that is served. Upstream's clients ask for 128 KiB by default.
 const READ_BYTES_MAX: u32 = 4 << 20;
+
+/// A smaller READ is copied in less time than a pipe takes.
+const SPLICED_BYTES_MIN: usize = 128 << 10;
 
 /// The `op_errno` of a successful READ that reached the end of the file.
 const EOF_ERRNO: i32 = Errno::NOENT.raw_os_error();
@@ -125,11 +128,16 @@ impl Brick {
         &self,
         call: &Call<'_>,
         request: &Read<'_>,
-    ) -> rustix::io::Result<(ReadReply<'static>, Vec<u8>)> {
+    ) -> rustix::io::Result<(ReadReply<'static>, Payload)> {
         let fd = self.descriptor(call, request.fd, &request.gfid, OFlags::RDONLY)?;
         let size = request.size.min(READ_BYTES_MAX) as usize;
-        let bytes = fd.read(request.offset, size)?;
-        let length = bytes.len();
+        // Spliced pages show later changes until the client has received them. Its lease delays those of other clients.
+        let splices: bool = size >= SPLICED_BYTES_MIN && self.leases.is_held(call.client.id, &request.gfid);
+        let payload: Payload = match splices.then(|| fd.splice(request.offset, size)).flatten() {
+            Some((pipe, length)) => Payload::Pages(pipe, length),
+            None => Payload::Bytes(fd.read(request.offset, size)?),
+        };
+        let length: usize = payload.len();
         let attributes = self.touch(call, &Object::Open(fd), request.gfid, TimeScope::Inode)?;
         let is_end = request.offset + length as u64 >= attributes.size;
         let reply = ReadReply {
@@ -139,7 +147,7 @@ impl Brick {
             size: length as u32,
             xdata: Dict::ABSENT,
         };
-        Ok((reply, bytes))
+        Ok((reply, payload))
     }
 
     pub(crate) fn write(&self, call: &Call<'_>, request: &Write<'_>, bytes: &[u8]) -> Outcome<PrePost> {
@@ -170,7 +178,10 @@ impl Brick {
                 _ => {}
             }
         }
-        let post = self.touch(call, &object, request.gfid, TimeScope::Inode)?;
+        self.record_access(call.client.id, request.gfid);
+        let touch = |time: Option<CallTime>| self.touch_at(time, &object, request.gfid, TimeScope::Inode);
+        let post: Iatt = self.write_times.store(request.gfid, call.caller.time, touch)?;
+        fd.note_append(pre.size.max(request.offset)..post.size);
         self.invalidate_others(call.client.id, request.gfid, UP_WRITE_FLAGS, &post, &[]);
         Ok(Success::with_xdata(PrePost { pre, post }, xdata).with_op_ret(written))
     }

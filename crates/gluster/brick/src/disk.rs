@@ -4,11 +4,13 @@
 //! unsynced data in a crash.
 
 mod local;
+mod writeback;
 mod xattr_at;
 
 use std::any::Any;
 use std::fmt::Debug;
-use std::ops::ControlFlow;
+use std::io::PipeReader;
+use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
 use rustix::fs::{
@@ -86,6 +88,12 @@ pub trait Descriptor: Any + Debug + Send + Sync {
 
     /// pread(2). Returns at most `size` bytes.
     fn read(&self, offset: u64, size: usize) -> Result<Vec<u8>>;
+    /// Like [`Self::read`], with splice(2). Returns the pipe and the length, or `None` if the data must be read instead.
+    fn splice(&self, _offset: u64, _size: usize) -> Option<(PipeReader, usize)> {
+        None
+    }
+    /// A hint that the file has grown by this range.
+    fn note_append(&self, _appended: Range<u64>) {}
     /// pwrite(2). Returns the number of bytes written.
     fn write(&self, offset: u64, bytes: &[u8]) -> Result<usize>;
     /// copy_file_range(2). Returns the number of bytes copied.

@@ -11,7 +11,7 @@ use rustix::io::Errno;
 use crate::admission::error_response;
 use crate::locks::{LockRequest, LockResult, Owner};
 use crate::outcome::{Outcome, encode_reply};
-use crate::{Brick, Call, PendingReply, Upcall};
+use crate::{Brick, Call, Payload, PendingReply, Upcall};
 
 /// Everything that the server must send as a result of one request.
 #[derive(Debug, Default)]
@@ -19,7 +19,7 @@ pub struct Response {
     /// The encoded reply. `None` if the call is blocked on a lock, a lease recall or `quotad`.
     pub reply: Option<Vec<u8>>,
     /// The data that follows the reply to a READ.
-    pub payload: Vec<u8>,
+    pub payload: Payload,
     /// Replies to earlier blocked calls that this request has unblocked.
     pub unblocked: Vec<PendingReply>,
     /// The upcalls that the request has caused. They may be addressed to any of the brick's clients, not only
@@ -172,7 +172,7 @@ impl Brick {
             Request::Lk(r) => self.posix_lock(call, xid, r),
             Request::CopyFileRange(r) => encode_reply(self.copy_file_range(call, r)).into(),
             Request::Lease(r) if r.xdata.contains(write_delegation::KEY) => {
-                encode_reply(self.delegate_directory(call, r.gfid)).into()
+                encode_reply(self.delegate(call, r.gfid)).into()
             }
             // Clients send these only with translators that this brick does not implement.
             Request::Ipc(_)
@@ -306,7 +306,7 @@ fn getlk_reply<'a>(held: Option<crate::locks::PosixLock>, requested: &LockRange<
 }
 
 /// Encodes a READ reply, whose layout differs from that of all other replies.
-pub fn read_response(outcome: rustix::io::Result<(ReadReply<'static>, Vec<u8>)>) -> Response {
+pub fn read_response(outcome: rustix::io::Result<(ReadReply<'static>, Payload)>) -> Response {
     let (reply, payload) = outcome.unwrap_or_else(|errno| {
         let failed = ReadReply {
             result: -1,
@@ -314,7 +314,7 @@ pub fn read_response(outcome: rustix::io::Result<(ReadReply<'static>, Vec<u8>)>)
             xdata: Dict::ABSENT,
             ..ReadReply::default()
         };
-        (failed, Vec::new())
+        (failed, Payload::default())
     });
     let mut bytes = Vec::with_capacity(256);
     reply.write(&mut bytes);

@@ -53,6 +53,10 @@ impl Leases {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    pub fn is_held(&self, client: ClientId, gfid: &Gfid) -> bool {
+        self.table().is_held(client, gfid)
+    }
+
     pub fn recall_all(&self) {
         self.table().recall_all();
     }
@@ -277,8 +281,9 @@ impl Brick {
                 // The client was released before this call took a lock or opened a file, so release it again.
                 unblocked.extend(self.release_client(&client));
             } else if let Some(reply) = answer.reply {
-                let mut reply = if is_compound { statement.encode_with_reply(&reply) } else { reply };
-                reply.append(&mut answer.payload);
+                let failure = |_| error_response(&request, Errno::IO).reply.unwrap_or_default();
+                let reply: Vec<u8> = answer.payload.append_to(reply).unwrap_or_else(failure);
+                let reply: Vec<u8> = if is_compound { statement.encode_with_reply(&reply) } else { reply };
                 unblocked.push(PendingReply { client: client.id, xid, reply });
             }
         }

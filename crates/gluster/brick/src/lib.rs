@@ -1,7 +1,7 @@
 //! Serves a local directory as a GlusterFS brick. Does the work of upstream's `storage/posix` and the
 //! brick-side translators above it, with the same on-disk layout.
 //!
-//! The crate is blocking code on top of the system calls in [`disk`] and has no sockets or threads. The
+//! The crate is blocking code on top of the system calls in [`disk`] and has no sockets. The
 //! server passes each decoded request to [`Brick::serve`], from any number of threads, and sends the reply
 //! and the upcalls that come back. It also calls [`Brick::tick`] and [`Brick::retry_locked_io`] periodically
 //! and [`Brick::release_client`] after a disconnect, and runs [`Brick::serve_quota_waiters`] on a thread of its own.
@@ -34,6 +34,7 @@ mod object;
 mod outcome;
 mod parents;
 mod parked;
+mod payload;
 mod policy;
 mod quota;
 mod readdir;
@@ -54,6 +55,7 @@ mod thin_arbiter;
 mod trash;
 mod upcall;
 mod write_locks;
+mod write_times;
 mod xattr_fill;
 mod xattrop;
 mod xattrs;
@@ -81,6 +83,7 @@ use statistics::Statistics;
 use striped_locks::StripedLocks;
 use upcall::UpcallRegistry;
 use write_locks::WriteLocks;
+use write_times::WriteTimes;
 
 pub use callback::Upcall;
 pub use client::{Call, Client};
@@ -90,6 +93,7 @@ pub use fd_table::{OpenFileCount, Opener};
 pub use leases::{CompoundError, TICK};
 pub use locks::{ClientId, Locks, PendingReply};
 pub use mandatory::MandatoryPolicy;
+pub use payload::Payload;
 pub use policy::{Modes, Policy};
 pub use quota::QuotaPolicy;
 pub use retention::RetentionPolicy;
@@ -111,6 +115,7 @@ pub struct Brick {
     /// Serializes read-modify-write sequences on an inode's xattrs.
     inode_locks: StripedLocks,
     write_locks: WriteLocks,
+    write_times: WriteTimes,
     open_inodes: OpenInodes,
     index: Index,
     locks: Locks,

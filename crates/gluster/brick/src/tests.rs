@@ -2,7 +2,8 @@
 
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{
-    ANONYMOUS_FD, Link, Lookup, MkDir, MkNod, Rename, Request, SetXattr, SymLink, Unlink, Write, XattrOp,
+    ANONYMOUS_FD, Link, Lookup, MkDir, MkNod, Read, Rename, Request, SetXattr, SymLink, Unlink, Write,
+    XattrOp,
 };
 use gluster_format::iatt::{BASIC, LACKS_STORED_TIMES};
 use gluster_format::program::Callback;
@@ -304,4 +305,24 @@ fn another_name_for_a_link_file_keeps_its_xattrs() {
     }
     let stored = |key| served.inode(&[7; 16]).unwrap().xattr(key).unwrap().unwrap();
     assert_eq!([stored("trusted.ec.size"), stored(brick::LINK_TO)], [&b"first"[..], b"second"]);
+}
+
+#[test]
+fn large_reads_are_spliced_only_under_a_lease() {
+    let Some(served) = TestBrick::new("large_reads_are_spliced", Policy::default()) else { return };
+    let (file, data) = (served.create("file"), (0..300_000).map(|at| (at % 251) as u8).collect::<Vec<u8>>());
+    served.write(file, &data).unwrap();
+    let call = &Call { caller: &Caller::default(), client: &served.client };
+    for (is_compound, offset) in [(false, 0), (true, 0), (true, 77), (true, 299_999), (true, 300_000)] {
+        let request =
+            &Request::Read(Read { gfid: file.gfid, fd: file.fd, offset, size: 1 << 18, ..Read::default() });
+        let payload = served
+            .serve_with_leases(&Incoming { call, xid: 1, request, payload: &[], is_compound })
+            .0
+            .payload;
+        assert_eq!(matches!(payload, crate::Payload::Pages(..)), is_compound);
+        assert!(
+            payload.append_to(Vec::new()).unwrap().iter().eq(data[offset as usize..].iter().take(1 << 18))
+        );
+    }
 }

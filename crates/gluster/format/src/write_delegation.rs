@@ -7,7 +7,7 @@ use crate::Gfid;
 use crate::dict::{Dict, Value};
 use crate::xdr::structures;
 
-/// The xdata key with which a WRITE requests the write delegation of a file, or a LEASE that of a directory, and the
+/// The xdata key with which a WRITE requests the write delegation of a file, or a LEASE that of any inode, and the
 /// reply grants it. A deferred LEASE with this key claims the delegation of a gfid that the client is about to create.
 /// One without it gives a delegation up, and keeps the lease.
 pub const KEY: &str = "lockstep.write-delegation";

@@ -24,7 +24,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Instant;
 
-use gluster_brick::{Brick, Client, ClientId, PendingReply, Upcall};
+use gluster_brick::{Brick, Client, ClientId, Payload, PendingReply, Upcall};
 use gluster_format::fop::Request;
 use gluster_format::handshake::{Done, SetLockVersion, SetLockVersionReply, SetVolume};
 use gluster_format::lease;
@@ -261,7 +261,10 @@ impl BrickService {
     fn deliver(&self, answer: gluster_brick::Response) -> Outcome {
         self.send_unblocked(answer.unblocked);
         self.send_upcalls(answer.upcalls);
-        answer.reply.map_or(Outcome::Later, |reply| Outcome::Reply(reply, answer.payload))
+        answer.reply.map_or(Outcome::Later, |reply| match answer.payload {
+            Payload::Bytes(bytes) => Outcome::Reply(reply, bytes),
+            Payload::Pages(pipe, length) => Outcome::Spliced(reply, pipe, length),
+        })
     }
 }
 

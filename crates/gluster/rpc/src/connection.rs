@@ -1,6 +1,6 @@
 //! The server's side of one client connection: framing, buffering and back-pressure.
 
-use std::io::ErrorKind;
+use std::io::{ErrorKind, PipeReader};
 use std::net::SocketAddr;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Mutex;
@@ -196,6 +196,21 @@ impl<S> Connection<S> {
         } else if outbox.send(&self.socket, parts).is_err() {
             self.close();
         }
+        self.limit_backlog(&outbox);
+    }
+
+    /// Like [`Self::send`], with `length` more bytes from a pipe.
+    pub(super) fn send_spliced(&self, parts: [&[u8]; 2], pipe: &PipeReader, length: usize) {
+        self.sent
+            .fetch_add((MARK_BYTES + parts[0].len() + parts[1].len() + length) as u64, Ordering::Relaxed);
+        let mut outbox = lock(&self.outbox);
+        if outbox.send_spliced(&self.socket, parts, pipe, length).is_err() {
+            self.close();
+        }
+        self.limit_backlog(&outbox);
+    }
+
+    fn limit_backlog(&self, outbox: &Outbox) {
         if outbox.len() > OUTBOX_BYTES_MAX {
             tracing::warn!("client {} is not reading its replies; disconnecting it", self.id);
             self.close();

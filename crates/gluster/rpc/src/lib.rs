@@ -13,6 +13,7 @@ mod socket;
 mod stream;
 mod tls_config;
 
+use std::io::PipeReader;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use gluster_format::record::RECORD_BYTES_MAX;
@@ -67,6 +68,8 @@ pub enum Outcome {
     /// Reply to the call with the XDR-encoded results in the first field, followed by the raw data in the
     /// second.
     Reply(Vec<u8>, Vec<u8>),
+    /// Like [`Self::Reply`], with this many bytes of raw data in a pipe. Without TLS they are sent without a copy.
+    Spliced(Vec<u8>, PipeReader, usize),
     /// Send nothing now: the service replies later.
     Later,
     /// Reply with an RPC-level error.

@@ -67,6 +67,7 @@ impl Listener {
             Self::Tcp(listener) => {
                 let (stream, peer) = listener.accept()?;
                 stream.set_nodelay(true)?;
+                stream.set_nonblocking(true)?;
                 let socket = socket2::SockRef::from(&stream);
                 let keepalive = socket2::TcpKeepalive::new()
                     .with_time(Duration::from_secs(20))
@@ -78,7 +79,11 @@ impl Listener {
                 rustix::net::sockopt::set_tcp_user_timeout(&stream, TCP_USER_TIMEOUT_MS)?;
                 Ok((stream.into(), Some(peer)))
             }
-            Self::Unix(listener) => Ok((listener.accept()?.0.into(), None)),
+            Self::Unix(listener) => {
+                let (stream, _) = listener.accept()?;
+                stream.set_nonblocking(true)?;
+                Ok((stream.into(), None))
+            }
         }
     }
 }
@@ -308,6 +313,9 @@ impl<S: Service> Server<S> {
         };
         match self.service.call(connection, &call, arguments) {
             Outcome::Reply(results, payload) => replies.push([header(call.xid, Ok(())), results, payload]),
+            Outcome::Spliced(results, pipe, length) => {
+                connection.send_spliced([&header(call.xid, Ok(())), &results], &pipe, length)
+            }
             Outcome::Later => {}
             Outcome::Rejected(why) => connection.send(&[&header(call.xid, Err(why))]),
             Outcome::ProtocolViolation(why) => {

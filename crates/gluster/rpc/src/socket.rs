@@ -1,12 +1,13 @@
 //! A connected socket that never blocks, with or without TLS.
 
 use std::cell::RefCell;
-use std::io::{self, ErrorKind, IoSlice, Write};
+use std::io::{self, ErrorKind, IoSlice, PipeReader, Write};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::Mutex;
 
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, SendAncillaryBuffer, SendFlags, Shutdown};
+use rustix::pipe::{SpliceFlags, splice};
 use tls::Session;
 
 use crate::lock;
@@ -117,6 +118,14 @@ impl Socket {
             let _ = session.send(&mut Wire(self.as_fd()));
         }
         Ok(decrypted?)
+    }
+
+    /// Sends as much from a pipe as the socket takes, in clear text. The descriptor must have `O_NONBLOCK`.
+    pub(crate) fn splice(&self, pipe: &PipeReader, length: usize) -> io::Result<usize> {
+        Ok(unless_full(
+            splice(pipe, None, self, None, length, SpliceFlags::NONBLOCK).map_err(io::Error::from),
+        )?
+        .unwrap_or(0))
     }
 
     /// Sends as much of `parts` as the socket takes. Returns that length, and whether some of it still waits as

@@ -1,6 +1,6 @@
 //! Receive and send buffers for RPC records on a non-blocking socket.
 
-use std::io;
+use std::io::{self, PipeReader, Read};
 
 use gluster_format::Malformed;
 use gluster_format::record::{self, MARK_BYTES};
@@ -148,6 +148,31 @@ impl Outbox {
         self.advance(of_waiting);
         self.queue_unsent(parts, sent - of_waiting);
         Ok(())
+    }
+
+    /// Sends a record that ends with `length` bytes from a pipe. Only those that the socket does not take are copied.
+    pub(crate) fn send_spliced(
+        &mut self,
+        socket: &Socket,
+        [first, second]: [&[u8]; 2],
+        pipe: &PipeReader,
+        mut length: usize,
+    ) -> io::Result<()> {
+        // Otherwise the next writability event flushes the queue.
+        let may_send: bool = self.is_empty();
+        self.compact();
+        self.bytes.extend([&record::mark(first.len() + second.len() + length), first, second].concat());
+        if may_send && !socket.is_encrypted() {
+            self.flush(socket)?;
+            if self.is_empty() {
+                length -= socket.splice(pipe, length)?;
+            }
+        }
+        self.bytes.reserve(length);
+        if pipe.take(length as u64).read_to_end(&mut self.bytes)? < length {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        if may_send { self.flush(socket) } else { Ok(()) }
     }
 
     /// Sends queued bytes until none are left or the socket is full.

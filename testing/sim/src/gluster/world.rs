@@ -331,8 +331,8 @@ impl World {
         }
         self.maybe_inject_fault(connection, changes);
         self.notify(answer.upcalls);
-        if let Some(mut reply) = answer.reply {
-            reply.extend(answer.payload);
+        if let Some(reply) = answer.reply {
+            let reply: Vec<u8> = answer.payload.append_to(reply).expect("a simulated disk has no pipes");
             self.deliver_to_client(connection, Event::Reply(connection, message.xid, reply));
         }
         self.grant(answer.unblocked);

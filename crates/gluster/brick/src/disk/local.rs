@@ -1,7 +1,8 @@
 //! Implements [`Descriptor`] with real system calls.
 
 use std::any::Any;
-use std::ops::ControlFlow;
+use std::io::PipeReader;
+use std::ops::{ControlFlow, Range};
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
@@ -12,8 +13,9 @@ use rustix::fs::{
     Timestamps, Uid, XattrFlags,
 };
 use rustix::io::{Errno, Result};
+use rustix::pipe::{self, SpliceFlags};
 
-use crate::disk::{Descriptor, DirEntry, EMPTY_PATH, Fd, SyncScope, xattr_at};
+use crate::disk::{Descriptor, DirEntry, EMPTY_PATH, Fd, SyncScope, writeback, xattr_at};
 
 /// The buffer size for one getdents64(2).
 const LISTING_BYTES: usize = 32 << 10;
@@ -204,6 +206,35 @@ impl Descriptor for Local {
         }
         bytes.truncate(size);
         Ok(bytes)
+    }
+
+    fn splice(&self, mut offset: u64, size: usize) -> Option<(PipeReader, usize)> {
+        if self.is_direct() {
+            return None;
+        }
+        let (reader, writer) = std::io::pipe().ok()?;
+        pipe::fcntl_setpipe_size(&writer, size + offset as usize % rustix::param::page_size()).ok()?;
+        let mut length: usize = 0;
+        while length < size {
+            match pipe::splice(
+                &self.fd,
+                Some(&mut offset),
+                &writer,
+                None,
+                size - length,
+                SpliceFlags::NONBLOCK,
+            )
+            .ok()?
+            {
+                0 => break,
+                moved => length += moved,
+            }
+        }
+        Some((reader, length))
+    }
+
+    fn note_append(&self, appended: Range<u64>) {
+        writeback::note_append(&self.fd, &appended);
     }
 
     fn write(&self, offset: u64, bytes: &[u8]) -> Result<usize> {

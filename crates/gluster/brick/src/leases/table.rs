@@ -193,6 +193,11 @@ impl LeaseTable {
         !self.lagging.is_empty()
     }
 
+    /// Whether the client has a lease that has not been recalled.
+    pub fn is_held(&self, client: ClientId, gfid: &Gfid) -> bool {
+        self.holders.get(gfid).is_some_and(|all| all.iter().any(|it| it.client == client && !it.is_recalled))
+    }
+
     pub fn is_busy(&self, gfid: &Gfid) -> bool {
         self.busy.iter().any(|(busy, _)| busy == gfid)
     }

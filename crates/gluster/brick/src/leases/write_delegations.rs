@@ -4,10 +4,12 @@ use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{Effect, EntryPlus, Lease, LeaseOf, Listing, PrePost, Reply, Request, Write};
 use gluster_format::xdr::{Reader, Xdr};
 use gluster_format::{Gfid, write_delegation};
+use rustix::fs::FileType;
 use rustix::io::{Errno, Result};
 
 use super::table::{LeaseTable, RECOVERY};
 use super::{Incoming, ParkedCall};
+use crate::object::Object;
 use crate::outcome::{Outcome, Success};
 use crate::{Brick, Call, Client, ClientId, PendingReply, Response};
 
@@ -71,17 +73,15 @@ impl Brick {
         mount.inspect(|mount| self.record_writing_mount(*mount)).is_some()
     }
 
-    /// Grants a directory's write delegation. Fails with EOPNOTSUPP if the volume's options rule that out for all.
-    pub(crate) fn delegate_directory(&self, call: &Call<'_>, gfid: Gfid) -> Outcome<LeaseOf> {
+    /// Grants the write delegation that a LEASE requests. Fails with EOPNOTSUPP if the volume's options rule that out for all.
+    pub(crate) fn delegate(&self, call: &Call<'_>, gfid: Gfid) -> Outcome<LeaseOf> {
         if !self.policy().allows_deferral() {
             return Err(Errno::OPNOTSUPP.into());
         }
-        let has_acl: bool = self
-            .directory(&gfid)?
-            .object()
-            .xattr_names()?
-            .iter()
-            .any(|name| name.starts_with("system.posix_acl_"));
+        let object: Object = self.inode(&gfid)?;
+        // The mount cannot predict the permissions in such a directory.
+        let has_acl: bool = FileType::from_raw_mode(object.stat()?.st_mode).is_dir()
+            && object.xattr_names()?.iter().any(|name| name.starts_with("system.posix_acl_"));
         if has_acl || !self.delegate_writes(call.client.id, gfid) {
             return Err(Errno::AGAIN.into());
         }
