@@ -7,7 +7,6 @@
 //! - Any other use of these inodes is answered from their [`View`](views::View), or waits for the operations.
 //! - Operations that depend on each other reach the bricks in order.
 
-mod bursts;
 mod delegating;
 mod log;
 mod operations;
@@ -24,8 +23,8 @@ use gluster_format::deferral::{Header, Kind};
 use gluster_format::iatt::Iatt;
 use lru::LruCache;
 
+use crate::bursts::Bursts;
 use crate::{Buffer, BufferStore, Errno, Handle, Inode, Resources, Spawner, Volume};
-use bursts::Bursts;
 use log::{Done, Log, Operation};
 use record::Record;
 pub(crate) use record::{Effect, pinned_by};

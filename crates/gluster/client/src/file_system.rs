@@ -46,7 +46,7 @@ pub struct FileSystem {
 pub struct Resources {
     pub spawner: Spawner,
     pub buffers: Arc<dyn BufferStore>,
-    /// The number of changes of names in a row after which a thread's further ones are deferred, if any are.
+    /// The number of changes of names or attributes in a row after which a thread's further ones are deferred, if any are.
     pub defers_after: Option<u32>,
 }
 
@@ -62,7 +62,7 @@ impl Deref for FileSystem {
 impl FileSystem {
     /// Puts the layers that `graph` has above DHT on top of `volume`, which was built from the same graph.
     pub fn new(graph: &Graph, volume: Arc<Volume>, resources: &Resources) -> Self {
-        let Resources { spawner, buffers, .. } = resources;
+        let spawner: &Spawner = &resources.spawner;
         let sharding = graph
             .shard
             .clone()
@@ -70,8 +70,7 @@ impl FileSystem {
         volume.enable_background_heals();
         // A delegation covers one copy of one inode, which neither shards nor fragments are.
         let writes_behind: bool = graph.writes_behind && !graph.is_sharded() && !graph.is_dispersed();
-        let write_behind: Arc<WriteBehind> =
-            WriteBehind::new(Arc::clone(&volume), writes_behind, Arc::clone(buffers), spawner.clone());
+        let write_behind: Arc<WriteBehind> = WriteBehind::new(Arc::clone(&volume), writes_behind, resources);
         let quick_read: Option<QuickRead> = (graph.prefetches_files && !graph.is_sharded())
             .then(|| QuickRead::new(Arc::clone(&volume), spawner.clone()));
         let deferral: Arc<Deferral> = Deferral::new(Arc::clone(&volume), writes_behind, resources);
@@ -100,6 +99,12 @@ impl FileSystem {
     async fn intact<'a>(&'a self, inode: &'a Arc<Inode>) -> Result<Option<ShardedFile<'a>>, Errno> {
         let Some(sharding) = &self.sharding else { return Ok(None) };
         sharding.intact_file(inode).await
+    }
+
+    /// Remembers the order in which applications see files, for prefetching.
+    fn note_seen(&self, attributes: &Iatt) {
+        self.quick_read.iter().for_each(|it| it.note_seen(attributes));
+        self.write_behind.note_seen(attributes);
     }
 
     async fn settle(&self, handle: &Handle) {
@@ -347,6 +352,12 @@ impl FileSystem {
         name: &[u8],
     ) -> Result<Vec<(Vec<u8>, Vec<u8>)>, Errno> {
         self.await_deferred(inode).await;
+        // A buffered change may alter an ACL or remove capabilities, but adds no xattr. The kernel asks for the
+        // capabilities before writes, and must not wait if there are none.
+        if self.write_behind.is_buffered(&inode.gfid) {
+            Box::pin(self.volume.xattrs(caller, inode, name)).await?;
+            self.write_behind.drain(inode.gfid).await;
+        }
         self.volume.xattrs(caller, inode, name).await
     }
 
@@ -404,7 +415,9 @@ impl FileSystem {
     ) -> Result<bool, Errno> {
         self.deferral.drain(listing.directory()).await;
         let note = |number: u64, entry: &DirEntry| {
-            self.quick_read.iter().filter(|_| entry.is_leased).for_each(|it| it.note_seen(&entry.attributes));
+            if entry.is_leased {
+                self.note_seen(&entry.attributes);
+            }
             take(number, entry)
         };
         self.volume.read_dir(caller, listing, number, note).await
@@ -413,7 +426,7 @@ impl FileSystem {
     /// The inode and attributes of a listed entry, if they can be trusted without a lookup.
     pub fn resolve_entry(&self, named: &DirEntry) -> Option<(Arc<Inode>, Iatt)> {
         let inode: Arc<Inode> = self.volume.inode_of_entry(named)?;
-        if self.write_behind.buffered_files().contains(&inode.gfid) {
+        if self.write_behind.is_buffered(&inode.gfid) {
             return None;
         }
         let attributes: Iatt = match &self.sharding {

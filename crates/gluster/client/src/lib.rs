@@ -14,6 +14,7 @@
 #![forbid(unsafe_code)]
 
 mod brick_set;
+mod bursts;
 mod connection_snapshot;
 mod deferral;
 mod dht_options;

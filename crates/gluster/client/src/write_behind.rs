@@ -11,6 +11,7 @@ mod failure;
 mod queue;
 mod replay;
 mod store;
+mod walks;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -24,13 +25,14 @@ use gluster_format::rpc::{CallTime, Caller};
 
 use crate::handle::{O_APPEND, O_DSYNC};
 use crate::replicate::Replicate;
-use crate::{Errno, Handle, Inode, SetAttributes, Spawner, Volume};
+use crate::{Errno, Handle, Inode, Resources, SetAttributes, Spawner, Volume};
 use change::{Change, Operation, Origin};
 pub use failure::WriteFailure;
 pub(crate) use failure::WriterState;
 use queue::Queue;
 pub(crate) use replay::replay;
 pub use store::{Buffer, BufferStore, inodes_to_reclaim};
+use walks::Walks;
 
 /// How long a change waits for others to be merged with. A recall waits about twice as long for the kernel anyway.
 const DELAY: Duration = Duration::from_millis(10);
@@ -48,6 +50,7 @@ pub(crate) struct WriteBehind {
     spawner: Spawner,
     is_enabled: bool,
     state: Mutex<State>,
+    walks: Mutex<Walks>,
 }
 
 #[derive(Default)]
@@ -71,13 +74,16 @@ impl Drop for Exclusion<'_> {
 }
 
 impl WriteBehind {
-    pub fn new(
-        volume: Arc<Volume>,
-        is_enabled: bool,
-        store: Arc<dyn BufferStore>,
-        spawner: Spawner,
-    ) -> Arc<Self> {
-        Arc::new(Self { volume, store, spawner, is_enabled, state: Mutex::default() })
+    pub fn new(volume: Arc<Volume>, is_enabled: bool, resources: &Resources) -> Arc<Self> {
+        let Resources { spawner, buffers: store, defers_after } = resources.clone();
+        Arc::new(Self {
+            volume,
+            store,
+            spawner,
+            is_enabled,
+            state: Mutex::default(),
+            walks: Walks::new(defers_after).into(),
+        })
     }
 
     fn replicas(&self, inode: &Inode) -> &Arc<Replicate> {
@@ -86,6 +92,10 @@ impl WriteBehind {
 
     fn with_queue<T>(&self, gfid: &Gfid, act: impl FnOnce(&mut Queue) -> T) -> Option<T> {
         locked(&self.state).queues.get_mut(gfid).map(act)
+    }
+
+    pub fn is_buffered(&self, gfid: &Gfid) -> bool {
+        locked(&self.state).queues.contains_key(gfid)
     }
 
     pub fn buffered_files(&self) -> Vec<Gfid> {
@@ -156,15 +166,18 @@ impl WriteBehind {
         Ok(expected)
     }
 
-    /// Buffers a change of attributes by the process that is writing the file, which close(2) can tell of a failure.
+    /// Buffers a change of attributes by the process that is writing the file, which close(2) can tell of a failure,
+    /// or by one that walks a tree.
     pub fn set_attributes(
         self: &Arc<Self>,
         caller: &Caller<'_>,
         inode: &Arc<Inode>,
         changes: &SetAttributes,
     ) -> Option<Iatt> {
-        if changes.mode.is_some_and(|mode| mode & SPECIAL_MODE_BITS != 0)
-            || !inode.handles().iter().any(|handle| handle.writer.pid() == Some(caller.pid))
+        let is_writer: bool = inode.handles().iter().any(|handle| handle.writer.pid() == Some(caller.pid));
+        if inode.is_directory()
+            || changes.mode.is_some_and(|mode| mode & SPECIAL_MODE_BITS != 0)
+            || !(is_writer || self.follow_walk(caller.pid, &inode.gfid))
             || self.with_queue(&inode.gfid, |queue| queue.is_full()) == Some(true)
         {
             return None;
@@ -239,7 +252,11 @@ impl WriteBehind {
             }
             if queue.is_empty() {
                 state.queues.remove(gfid);
-                return replicas.unpin(gfid);
+                replicas.unpin(gfid);
+                if inode.handles().iter().all(|handle| handle.writer.pid().is_none()) {
+                    replicas.end_write_delegation(*gfid);
+                }
+                return;
             }
         }
     }

@@ -58,7 +58,7 @@ impl FileSystem {
         }
     }
 
-    /// Buffers a change of attributes behind the caller's writes, and returns an estimate of the result, which must not be
+    /// Buffers a change of attributes if possible, and returns an estimate of the result, which must not be
     /// cached. Returns `None` if [`Self::set_attributes`] has to make the change.
     pub fn buffer_attributes(
         &self,

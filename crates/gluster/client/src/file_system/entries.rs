@@ -27,10 +27,9 @@ impl FileSystem {
         }
         match &self.sharding {
             Some(sharding) => Box::pin(sharding.lookup(caller, parent, name)).await,
-            None => self
-                .lookup_drained(caller, parent, name)
-                .await
-                .inspect(|(_, found)| self.quick_read.iter().for_each(|it| it.note_seen(found))),
+            None => {
+                self.lookup_drained(caller, parent, name).await.inspect(|(_, found)| self.note_seen(found))
+            }
         }
     }
 
@@ -80,11 +79,11 @@ impl FileSystem {
     /// # Errors
     /// Those of [`crate::Volume::unlink`].
     pub async fn unlink(&self, caller: &Caller<'_>, parent: &Inode, name: &[u8]) -> Result<(), Errno> {
+        self.drain_named(caller, &[(parent, name)]).await;
         if self.deferral.unlink(caller, (parent.gfid, name)).await.is_some() {
             return Ok(());
         }
         let _exclusion: Exclusion<'_> = self.exclude(parent.gfid).await;
-        self.drain_named(caller, &[(parent, name)]).await;
         match &self.sharding {
             Some(sharding) => Box::pin(sharding.unlink(caller, parent, name)).await,
             None => Box::pin(self.volume.unlink(caller, parent, name)).await,

@@ -35,7 +35,12 @@ impl Replicate {
         self.all_sessions(|session, _| session.may_request_delegation(gfid))
     }
 
-    /// Gets a directory's write delegation from all bricks.
+    /// Whether the bricks are likely to grant the delegation.
+    pub fn is_uncontended(&self, gfid: &Gfid) -> bool {
+        self.all_sessions(|session, _| session.is_uncontended(gfid))
+    }
+
+    /// Gets an inode's write delegation from all bricks.
     pub async fn request_delegation(&self, gfid: Gfid) -> Result<(), Errno> {
         if self.has_write_delegation(&gfid) {
             return Ok(());

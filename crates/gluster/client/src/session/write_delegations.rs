@@ -96,6 +96,10 @@ impl Session {
             && self.cache.is_leased(gfid)
     }
 
+    pub(crate) fn is_uncontended(&self, gfid: &Gfid) -> bool {
+        self.may_request_delegation(gfid) && self.cache.is_delegated(gfid)
+    }
+
     /// Takes the write delegation of an inode that this client is about to create. The next call tells the brick.
     pub(crate) fn claim(&mut self, now: Duration, gfid: Gfid) {
         self.cache.claim(gfid);
@@ -116,7 +120,7 @@ impl Session {
 
     /// Makes the next WRITE to the file request a write delegation.
     pub(crate) fn want_write_delegation(&mut self, now: Duration, gfid: Gfid) {
-        if self.may_request_delegation(&gfid) && self.cache.is_delegated(&gfid) {
+        if self.is_uncontended(&gfid) {
             self.writes.0.entry(gfid).or_default().used_at = now;
         }
     }

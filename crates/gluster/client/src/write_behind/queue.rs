@@ -78,7 +78,8 @@ impl Queue {
             let is_streaming: bool = self.bytes >= AGGREGATE_BYTES && !origin.is_overwrite;
             let large: Option<Box<dyn Buffer>> =
                 is_streaming.then(|| store.allocate(length.max(MERGED_BYTES_MAX))).flatten();
-            let Some(buffer) = large.or_else(|| store.allocate(length.max(AGGREGATE_BYTES))) else {
+            let room: usize = if length == 0 { 0 } else { length.max(AGGREGATE_BYTES) };
+            let Some(buffer) = large.or_else(|| store.allocate(room)) else {
                 return false;
             };
             self.sequence += 1;

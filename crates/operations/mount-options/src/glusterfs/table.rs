@@ -150,7 +150,7 @@ pub static TABLE: Table<Setting> = Table::new(&[
     ),
     Row::implemented(
         "defer-entries-after=NUMBER",
-        "Changes of names in a row after which a thread's further ones are asynchronous (default 16)",
+        "Changes of names or attributes in a row after which a thread's further ones are asynchronous (default 16)",
         |value| own(Setting::DeferEntriesAfter(value.parse().map_err(|_| "a number of changes")?)),
     ),
     // Release 0.1.0 accepted any value.

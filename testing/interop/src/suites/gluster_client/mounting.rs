@@ -67,6 +67,8 @@ pub const SCENARIOS: &[Scenario<GlusterContext>] = &[
     scenario("write-behind-reports-errors", false, |_| check(Lockstep, "buffered_errors_are_reported")),
     scenario("deferral-is-visible", false, |_| check(Lockstep, "deferred_changes_are_visible")),
     scenario("deferral-predicts-attributes", false, |_| check(Lockstep, "deferred_attributes_are_exact")),
+    scenario("deferral-follows-a-walk", false, |_| check(Lockstep, "changes_of_a_walk_are_buffered")),
+    scenario("write-behind-shows-the-acl", false, |_| check(Lockstep, "buffered_chmod_shows_in_the_acl")),
     scenario("deferral-saves-calls", false, |_| check(Lockstep, "new_files_take_one_call_per_replica")),
     scenario("deferral-outlives-the-daemon", false, |_| {
         check(Lockstep, "deferred_changes_outlive_the_daemon")

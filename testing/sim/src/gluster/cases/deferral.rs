@@ -40,3 +40,16 @@ fn deferred_operations_outlast_a_restart_of_mount_and_bricks() {
 fn a_power_cut_of_the_client_leaves_a_consistent_tree() {
     check_tree("power c0");
 }
+
+#[test]
+fn the_changes_of_a_walk_outlast_faults() {
+    for fault in ["kill c0", "power c0", "cut b0 c0, cut b1 c0, mend", "kill b0, kill b1, kill c0"] {
+        let script = format!(
+            "c0 Write a w0; c0 Write b w0; c0 Write c w0; c0 Stat a + Stat b + Stat c
+             c0 Chmod a; within 4: {fault}
+             c0 Chmod b + Chmod c + Chmod b + Unlink c &
+             wait 8 &; c1 Stat b + Chmod b"
+        );
+        check(&Shape { writes_behind: true, defers_after: Some(0), ..volume(1, Three) }, script.leak());
+    }
+}

@@ -66,6 +66,29 @@ def new_files_take_one_call_per_replica():
         calls = calls_of(place, lambda: [create(place / name / str(number)) for number in range(300)])
         assert calls < 900 if is_deferred else calls >= 1200, (options, calls)
 
+def changes_of_a_walk_are_buffered():
+    a, real = mount('a'), mount_real('real')
+    (a / 'd').mkdir()
+    for number in range(300):
+        (a / f'd/{number}').touch()
+    for owner in range(1, 5):
+        worker = daemon(a)
+        for path in (a / 'd').iterdir():
+            os.chown(path, owner, owner), path.chmod(0o640 + owner)
+        os.kill(worker, signal.SIGKILL)
+        time.sleep(1.5)
+        assert {entry[:4] for entry in tree(real / 'd').values()} == {(0o100640 + owner, 1, owner, owner)}
+    sh(f'chmod -R 700 {a}/d; rm -r {a}/d')
+    assert 'buffered changes' in log(a) and 'cannot write' not in log(a), log(a)
+
+def buffered_chmod_shows_in_the_acl():
+    path = mount('a', 'acl') / 'f'
+    fd = os.open(path, os.O_WRONLY | os.O_CREAT)
+    sh(f'setfacl -m u:5:rwx {path}')
+    for others in range(8):
+        os.write(fd, b'x'), os.write(fd, b'x'), os.fchmod(fd, 0o770 + others)
+        assert os.getxattr(fd, 'system.posix_acl_access')[-6] == others
+
 def make_chain(top):
     top.mkdir(), (top / 'd').mkdir(), (top / 'e').mkdir(), (top / 'd/f').touch(), (top / 'd/g').touch()
     (top / 'd/f').unlink(), (top / 'e').rmdir()

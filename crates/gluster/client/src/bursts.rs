@@ -1,4 +1,4 @@
-//! Recognizes a thread that changes many names in a row, as tar and `rm -r` do. For a few changes, a delegation costs
+//! Recognizes a thread that changes many files in a row, as tar and `rm -r` do. For a few changes, a delegation costs
 //! more calls than it saves.
 
 use std::num::NonZeroUsize;
@@ -9,7 +9,7 @@ use lru::LruCache;
 const THREADS_MAX: NonZeroUsize = NonZeroUsize::new(256).expect("the constant is nonzero");
 const PAUSE_MAX: Duration = Duration::from_millis(250);
 
-pub(super) struct Bursts {
+pub(crate) struct Bursts {
     threshold: Option<u32>,
     /// Each thread's number of changes since its last pause, and the time of the latest.
     threads: LruCache<i32, (u32, Duration)>,

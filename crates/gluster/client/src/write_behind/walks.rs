@@ -1,0 +1,136 @@
+//! Requests write delegations ahead of a thread that changes the attributes of the files that it has listed, as
+//! `chown -R` does. A directory's delegation would not do, because another client may have a file open.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use gluster_format::Gfid;
+use gluster_format::iatt::Iatt;
+use rustc_hash::FxHashMap;
+
+use super::{WriteBehind, locked};
+use crate::Errno;
+use crate::bursts::Bursts;
+use crate::inode::{FILE, kind};
+use crate::replicate::Replicate;
+
+const LISTED_MAX: usize = 16 << 10;
+
+/// How many files ahead are delegated.
+const WINDOW: usize = 64;
+
+/// The pause after a brick has refused because of the volume's options.
+const REFUSAL_PAUSE: Duration = Duration::from_secs(10);
+
+pub(super) struct Walks {
+    bursts: Bursts,
+    /// The files of the latest listings and lookups, in order. They stay, because the kernel caches listings.
+    files: VecDeque<Gfid>,
+    /// The position of the first of `files`.
+    first: usize,
+    positions: FxHashMap<Gfid, usize>,
+    last_changed: usize,
+    requested: Range<usize>,
+    paused_until: Duration,
+}
+
+impl Walks {
+    pub fn new(defers_after: Option<u32>) -> Self {
+        Self {
+            bursts: Bursts::new(defers_after),
+            files: VecDeque::new(),
+            first: 0,
+            positions: FxHashMap::default(),
+            last_changed: 0,
+            requested: 0..0,
+            paused_until: Duration::ZERO,
+        }
+    }
+
+    fn add(&mut self, gfid: Gfid) {
+        let next: usize = self.first + self.files.len();
+        if *self.positions.entry(gfid).or_insert(next) == next {
+            self.files.push_back(gfid);
+        }
+        if self.files.len() > LISTED_MAX
+            && let Some(oldest) = self.files.pop_front()
+        {
+            self.positions.remove(&oldest);
+            self.first += 1;
+        }
+    }
+
+    /// The files to request: none after a jump, and none while half of the window is still ahead.
+    fn following(&mut self, changed: &Gfid) -> Vec<Gfid> {
+        let Some(&position) = self.positions.get(changed) else { return Vec::new() };
+        let is_near: bool = std::mem::replace(&mut self.last_changed, position).abs_diff(position) <= WINDOW;
+        let start: usize = if self.requested.contains(&position) { self.requested.end } else { position + 1 };
+        if !is_near || start > position + WINDOW / 2 {
+            return Vec::new();
+        }
+        self.requested = position..(position + WINDOW).min(self.first + self.files.len());
+        self.files.range(start - self.first..self.requested.end - self.first).copied().collect()
+    }
+}
+
+impl WriteBehind {
+    pub fn note_seen(&self, attributes: &Iatt) {
+        if self.is_enabled && kind(attributes.mode) == FILE {
+            locked(&self.walks).add(attributes.gfid);
+        }
+    }
+
+    /// Counts a change of a file's attributes, and returns whether it is part of a walk.
+    pub(super) fn follow_walk(self: &Arc<Self>, pid: i32, changed: &Gfid) -> bool {
+        let (s, nsec): (u64, u32) = self.volume.transport().now();
+        let (now, walks): (Duration, &mut Walks) = (Duration::new(s, nsec), &mut locked(&self.walks));
+        if !walks.bursts.note_change(pid, now) || now < walks.paused_until {
+            return false;
+        }
+        for file in walks.following(changed).iter().filter_map(|gfid| self.volume.cached_inode(gfid)) {
+            let this: Arc<Self> = Arc::clone(self);
+            self.spawner.spawn(async move || {
+                let replicas: &Replicate = this.replicas(&file);
+                if !locked(&this.state).is_stopped
+                    && replicas.is_uncontended(&file.gfid)
+                    && replicas.request_delegation(file.gfid).await == Err(Errno::OPNOTSUPP)
+                {
+                    locked(&this.walks).paused_until = now + REFUSAL_PAUSE;
+                }
+            });
+        }
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn gfid(number: usize) -> Gfid {
+        (number as u128).to_be_bytes()
+    }
+
+    fn listed(count: usize) -> Walks {
+        let mut walks = Walks::new(Some(0));
+        (0..count).for_each(|number| walks.add(gfid(number)));
+        walks
+    }
+
+    #[test]
+    fn each_walk_requests_each_file_once() {
+        let mut walks = listed(300);
+        for first in [1, 2] {
+            assert!((0..300).flat_map(|number| walks.following(&gfid(number))).eq((first..300).map(gfid)));
+        }
+    }
+
+    #[test]
+    fn scattered_changes_and_forgotten_files_request_nothing() {
+        let mut walks = listed(2 * LISTED_MAX);
+        assert_eq!(walks.positions.len(), LISTED_MAX);
+        assert!((0..2 * LISTED_MAX).step_by(100).all(|number| walks.following(&gfid(number)).is_empty()));
+    }
+}
