@@ -90,9 +90,12 @@ pub fn at_scale(effort: Effort) -> anyhow::Result<Report> {
     scale::run(effort)
 }
 
-/// Measures the memory of Lockstep's mount while it creates and then lists a million empty files.
+/// Measures the memory of Lockstep's mount while it creates and then lists a million empty files, and then fills
+/// its write buffers.
 pub fn memory(effort: Effort) -> anyhow::Result<Report> {
     const PARTS: usize = 10;
+    const FILL_BUFFERS: &str =
+        "seq 96 | xargs -P 96 -I @ dd if=/dev/zero of=large@ bs=64K count=128 status=none || exit";
     let _segment = enter()?;
     let deployment = Deployment::start(OURS, Layout::Replicated, BRICKS_IN_MEMORY)?;
     let thousands = if effort.rounds > 1 { 100 } else { 1 };
@@ -109,6 +112,8 @@ pub fn memory(effort: Effort) -> anyhow::Result<Report> {
         &format!("[ $(find . -type f -size 0 | wc -l) = {}000 ] || exit", PARTS * thousands),
     )?;
     figures.push(resident("the mount after a stat of each".to_owned())?);
+    seconds(deployment.pool(), FILL_BUFFERS)?;
+    figures.push(resident("the mount after 96 writers at once".to_owned())?);
     figures.push(Figure::once("a brick then", deployment.resident_mib()?, "MiB", None));
     Ok(Report { figures, ..Report::new(effort.seconds) })
 }
