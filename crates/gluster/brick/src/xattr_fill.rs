@@ -74,6 +74,11 @@ impl Brick {
                         reply_xdata.push(key.to_vec(), Value::text(path));
                     }
                 }
+                key if !key.contains(&b'*') => {
+                    if let Some(name) = names.iter().find(|name| name.as_bytes() == key) {
+                        push(object, name, &mut reply_xdata);
+                    }
+                }
                 key => {
                     let Ok(key) = std::str::from_utf8(key) else { continue };
                     for name in names.iter().filter(|name| matches(key, name)) {

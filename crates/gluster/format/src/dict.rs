@@ -115,6 +115,7 @@ impl<'a> Value<'a> {
 }
 
 impl<'a> Xdr<'a> for Value<'a> {
+    #[inline]
     fn read(from: &mut Reader<'a>) -> Result<Self, Malformed> {
         Ok(match u32::read(from)? {
             1 => Self::Untyped(Xdr::read(from)?),

@@ -28,20 +28,28 @@ impl<'a> Reader<'a> {
     }
 
     /// Builds an error for the field being decoded.
+    #[cold]
     pub(crate) fn malformed(&self, found: impl ToString, expected: &'static str) -> Malformed {
         Malformed { place: self.place.0, field: self.place.1, found: found.to_string(), expected }
     }
 
+    #[cold]
+    fn truncated(&self, bytes: usize) -> Malformed {
+        let found: String = format!("{bytes} bytes long, of which only {} are present", self.rest.len());
+        self.malformed(found, "a record long enough to hold it")
+    }
+
     /// Consumes exactly `bytes` bytes. Does not skip padding.
+    #[inline]
     pub(crate) fn take(&mut self, bytes: usize) -> Result<&'a [u8], Malformed> {
         let Some((taken, rest)) = self.rest.split_at_checked(bytes) else {
-            let found = format!("{bytes} bytes long, of which only {} are present", self.rest.len());
-            return Err(self.malformed(found, "a record long enough to hold it"));
+            return Err(self.truncated(bytes));
         };
         self.rest = rest;
         Ok(taken)
     }
 
+    #[inline]
     fn array<const N: usize>(&mut self) -> Result<[u8; N], Malformed> {
         let mut array = [0; N];
         array.copy_from_slice(self.take(N)?);
@@ -74,9 +82,11 @@ pub trait Xdr<'a>: Sized {
 macro_rules! numbers {
     ($($ty:ty),*) => {
         $(impl<'a> Xdr<'a> for $ty {
+            #[inline]
             fn read(from: &mut Reader<'a>) -> Result<Self, Malformed> {
                 Ok(Self::from_be_bytes(from.array()?))
             }
+            #[inline]
             fn write(&self, to: &mut Vec<u8>) {
                 to.extend_from_slice(&self.to_be_bytes());
             }
@@ -100,6 +110,7 @@ impl<'a> Xdr<'a> for [u8; 16] {
 pub type Bytes<'a> = Cow<'a, [u8]>;
 
 impl<'a> Xdr<'a> for Bytes<'a> {
+    #[inline]
     fn read(from: &mut Reader<'a>) -> Result<Self, Malformed> {
         let length = u32::read(from)? as usize;
         let bytes = from.take(length)?;
