@@ -81,6 +81,8 @@ pub struct Shape {
     pub block_bytes: u32,
     /// `disperse.eager-lock` and `disperse.other-eager-lock` are on.
     pub locks_eagerly: bool,
+    /// `disperse.quorum-count`, or 0 for the default.
+    pub quorum_count: usize,
     /// `performance.write-behind` is on.
     pub writes_behind: bool,
     /// The mount option `defer-entries-after`, or `None` for `dirsync`.
@@ -127,6 +129,7 @@ impl Shape {
             shards_late: sharding.chance(15),
             block_bytes: NUMBER_BYTES,
             locks_eagerly: true,
+            quorum_count: 0,
             writes_behind: Rng::new(seed, 5).chance(80),
             defers_after: Rng::new(seed, 6).pick(&[None, Some(0), Some(0), Some(0), Some(2)]),
             is_hasty: false,
@@ -258,10 +261,11 @@ impl Shape {
                     text += &format!(
                         "volume v-disperse-{subvolume}\n type cluster/disperse\n option redundancy {redundancy}\n \
                          option eager-lock {0}\n option other-eager-lock {0}\n option background-heals {2}\n \
-                         subvolumes {1}\nend-volume\n",
+                         option quorum-count {3}\n subvolumes {1}\nend-volume\n",
                         self.locks_eagerly,
                         bricks.join(" "),
-                        if heals { 2 } else { 0 }
+                        if heals { 2 } else { 0 },
+                        self.quorum_count
                     );
                     subvolumes.push(format!("v-disperse-{subvolume}"));
                     continue;

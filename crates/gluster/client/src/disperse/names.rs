@@ -149,7 +149,7 @@ impl DisperseSet {
             entries.iter().filter(|(_, entry)| is_right(entry)).map(|(brick, _)| *brick).collect();
         let changes_good_brick: bool = !transaction.good().difference(healed.settled).is_empty();
         if changes_good_brick {
-            self.prepare(transaction, Change::Data).await?;
+            self.prepare_repair(transaction, Change::Data).await?;
         }
         for (brick, entry) in entries {
             let sink = SinkEntry { set: self, transaction, brick: *brick, name, remnant };
@@ -158,7 +158,7 @@ impl DisperseSet {
             }
         }
         if changes_good_brick {
-            self.confirm(transaction, Change::Data, healed.settled).await?;
+            self.confirm_repair(transaction, Change::Data, healed.settled).await?;
         }
         Ok(healed)
     }

@@ -52,6 +52,7 @@ impl DisperseSet {
         }
         // A healer cannot know what the write has done to its sinks.
         transaction.drop_bricks(transaction.found().healing());
+        transaction.begin_recovery();
         self.prepare(transaction, Change::Data).await?;
         for (verdict, fetched, is_new) in &mut verdicts {
             let count: u64 = verdict.data.len() as u64 / self.stripe_bytes();
@@ -82,6 +83,7 @@ impl DisperseSet {
         let what: String =
             format!("too few fragments reach bytes {} to {}", stripes.start * self.stripe_bytes(), size - 1);
         self.report(transaction.gfid(), transaction.good(), &what).await;
+        transaction.begin_recovery();
         self.prepare(transaction, Change::Data).await?;
         let length: u64 = stripes.start * CHUNK_BYTES as u64;
         if transaction.found().select(|it| it.attributes.size > length).is_empty() {

@@ -206,12 +206,12 @@ impl DisperseSet {
         let torn: Vec<Range<u64>> = stripes::runs((0..stripes.end - stripes.start).filter(is_torn));
         let verdict = Verdict { first: stripes.start, data, torn };
         if !wrong.is_empty() || verdict.torn != known || read != good {
-            self.prepare(transaction, Change::Data).await?;
+            self.prepare_repair(transaction, Change::Data).await?;
             transaction.contents().journal.remove_torn(&stripes);
             self.record_torn(transaction, &verdict).await;
             let (rewritten, _) = self.rewrite_fragments(transaction, &verdict, &fragments, wrong).await;
             transaction.contents().needs_flush = true;
-            self.confirm(
+            self.confirm_repair(
                 transaction,
                 Change::Data,
                 read.difference(wrong).union(rewritten).union(transaction.found().healing()),

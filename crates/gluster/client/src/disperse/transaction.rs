@@ -72,6 +72,8 @@ struct Marks {
     is_removed: bool,
     /// A healer has subtracted the dirty counts that this transaction found.
     is_healed: bool,
+    /// The transaction only recovers an earlier one, and no application joins it.
+    is_recovery: bool,
 }
 
 impl Transaction {
@@ -128,6 +130,10 @@ impl Transaction {
     pub fn members(&self, change: Change) -> BrickSet {
         let healing: BrickSet = if change == Change::Data { self.found.healing() } else { BrickSet::NONE };
         self.remaining(self.found.good().union(healing))
+    }
+
+    pub fn begin_recovery(&self) {
+        locked(&self.marks).is_recovery = true;
     }
 
     pub fn drop_bricks(&self, bricks: BrickSet) {
@@ -206,9 +212,24 @@ impl DisperseSet {
         self.send(transaction.connected(), bricks, &Caller::default(), request).await
     }
 
+    /// `quorum-count` binds applications only. Otherwise an inode with fewer good bricks could never be healed.
+    fn quorum(&self, transaction: &Transaction) -> usize {
+        if locked(&transaction.marks).is_recovery { self.data_bricks() } else { self.options.quorum() }
+    }
+
     /// The pre-op: makes the bricks ready for a change, and returns those that must receive it.
     pub(super) async fn prepare(&self, transaction: &Transaction, change: Change) -> Result<BrickSet, Errno> {
-        transaction.require(self.options.quorum())?;
+        transaction.require(self.quorum(transaction))?;
+        self.prepare_repair(transaction, change).await
+    }
+
+    /// Like [`Self::prepare`], regardless of `quorum-count`.
+    pub(super) async fn prepare_repair(
+        &self,
+        transaction: &Transaction,
+        change: Change,
+    ) -> Result<BrickSet, Errno> {
+        transaction.require(self.data_bricks())?;
         if change == Change::Data && !transaction.contents().undecided.is_empty() {
             return Err(Errno::NOTCONN);
         }
@@ -222,9 +243,20 @@ impl DisperseSet {
         change: Change,
         done: BrickSet,
     ) -> Result<(), Errno> {
+        self.confirm_repair(transaction, change, done).await?;
+        transaction.require(self.quorum(transaction)).map(drop)
+    }
+
+    /// Like [`Self::confirm`], regardless of `quorum-count`.
+    pub(super) async fn confirm_repair(
+        &self,
+        transaction: &Transaction,
+        change: Change,
+        done: BrickSet,
+    ) -> Result<(), Errno> {
         transaction.drop_bricks(transaction.members(change).difference(done));
         self.mark(transaction, change).await.map_err(|errno| transaction.abandon(errno))?;
-        transaction.require(self.options.quorum()).map(drop)
+        transaction.require(self.data_bricks()).map(drop)
     }
 
     /// Marks the members dirty, and steps their version until it differs from that of all other bricks.
@@ -352,7 +384,7 @@ impl DisperseSet {
                 Err(errno) => return (Answers::default(), Err(errno)),
             }
         }
-        if bricks.len() < self.options.quorum() {
+        if bricks.len() < self.quorum(transactions[0]) {
             return (Answers::default(), Err(Errno::NOTCONN));
         }
         let answers: Answers = self.send(transactions[0].connected(), bricks, caller, request).await;

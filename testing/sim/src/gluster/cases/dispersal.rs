@@ -249,3 +249,13 @@ fn a_held_lock_does_not_take_a_restored_fragment_for_the_one_that_it_has_seen() 
          on c0>b0 MkNod: kill c0; c0 Stat a; cut b1; c1 Truncate #1; c1 Read #1; mend",
     );
 }
+
+#[test]
+fn the_quorum_count_does_not_prevent_a_heal() {
+    for fault in ["kill b0", "cut b0, kill c0", "power b0"] {
+        let script = format!(
+            "c0 Write a w0 w1 s; sync; within 36: {fault}; c0 Write a w0 t1 w2 + Chmod a + Rename a b"
+        );
+        check(&Shape { quorum_count: 3, ..dispersed(2, 1) }, script.leak());
+    }
+}
