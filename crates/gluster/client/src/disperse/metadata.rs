@@ -21,6 +21,7 @@ use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::healer_client::HEALER_PID;
 use crate::inode::{SYMBOLIC_LINK, kind};
+use crate::shard::FILE_SIZE;
 use crate::transport::RawReply;
 
 /// The masks of SETATTR for mode and owner, and for all three timestamps.
@@ -68,7 +69,7 @@ pub fn shared_xattrs(values: &Dict<'_>) -> Xattrs {
     shared.filter_map(|(key, value)| Some((key.to_vec(), value.as_bytes()?.to_vec()))).collect()
 }
 
-fn xattrs_in(reply: &RawReply) -> Result<Xattrs, Errno> {
+pub fn xattrs_in(reply: &RawReply) -> Result<Xattrs, Errno> {
     Ok(shared_xattrs(&reply.decode::<Reply<'_, Values<'_>>>()?.0.body.values))
 }
 
@@ -236,10 +237,12 @@ impl DisperseSet {
             return Err(Errno::NOTCONN);
         }
         let largest: BrickSet = groups(copies.iter().map(|(brick, copy)| (*brick, &copy.0)))[0].1;
-        let rank = |(brick, (metadata, attributes)): &&(usize, BrickCopy)| {
+        let rank = |(brick, (metadata, attributes)): &&'a (usize, BrickCopy)| {
             let is_decisive: bool = largest.len() >= self.data_bricks() && largest.contains(*brick);
             (
                 is_decisive,
+                // XATTROP changes no time, and a write may have been acknowledged within the larger size.
+                metadata.xattrs.get(FILE_SIZE.as_bytes()),
                 attributes.ctime,
                 attributes.ctime_nsec,
                 metadata.xattrs.len(),
@@ -263,14 +266,14 @@ impl DisperseSet {
         if copies.iter().all(|(_, copy)| copy.0 == wanted.0) {
             return Ok(false);
         }
-        self.prepare(transaction, Change::Metadata).await?;
+        self.prepare_repair(transaction, Change::Metadata).await?;
         let mut done: BrickSet = BrickSet::NONE;
         for (brick, (own, _)) in &copies {
             if *own == wanted.0 || self.copy_metadata(transaction, *brick, own, wanted).await.is_ok() {
                 done = done.with(*brick);
             }
         }
-        self.confirm(transaction, Change::Metadata, done).await.map(|()| true)
+        self.confirm_repair(transaction, Change::Metadata, done).await.map(|()| true)
     }
 
     /// Sends one brick a request that changes it on a healer's behalf.

@@ -6,16 +6,18 @@
 use std::sync::Arc;
 
 use gluster_format::Gfid;
-use gluster_format::brick::ANONYMOUS_INODE_DIR_PREFIX;
+use gluster_format::brick::{ANONYMOUS_INODE_DIR_PREFIX, LINK_TO};
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{
-    Link, MkDir, MkNod, ReadLink, Rename, Reply, Request, RmDir, SymLink, Target, Unlink,
+    GetXattr, Link, MkDir, MkNod, ReadLink, Rename, Reply, Request, RmDir, SymLink, Target, Unlink,
 };
 use gluster_format::iatt::Iatt;
+use gluster_format::lease::SHARD_XATTR_PREFIX;
 use uuid::Uuid;
 
 use super::fragment::{DATA, METADATA};
 use super::health::Health;
+use super::metadata::xattrs_in;
 use super::transaction::Transaction;
 use super::{DisperseSet, version};
 use crate::Errno;
@@ -224,6 +226,29 @@ impl SinkEntry<'_> {
         Ok(self.set.survey(wanted.gfid).await)
     }
 
+    /// Adds the xattrs that make a new file a sharded file or a link file. No version is lower than that of a file
+    /// that has never changed, so an empty copy of it may be taken for the latest.
+    async fn add_creation_xattrs(
+        &self,
+        gfid: Gfid,
+        holders: BrickSet,
+        xdata: &mut Dict<'_>,
+    ) -> Result<(), Errno> {
+        for holder in holders.iter() {
+            let answer: RawReply = self
+                .set
+                .healer(holder)
+                .call(Request::GetXattr(GetXattr { gfid, ..GetXattr::default() }))
+                .await?;
+            for (key, value) in xattrs_in(&answer)? {
+                if key.starts_with(SHARD_XATTR_PREFIX.as_bytes()) || key == LINK_TO.as_bytes() {
+                    xdata.set(key, Value::Binary(value.into()));
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Gives the name to the `wanted` inode. If the brick lacks the inode, it gets an empty and outdated copy.
     async fn create(&self, wanted: &Iatt) -> Result<(), Errno> {
         let (parent, name, gfid, mode) =
@@ -262,6 +287,9 @@ impl SinkEntry<'_> {
             kind(mode) == FILE,
             [data_version, version::outdated(latest(METADATA), self.brick)],
         );
+        if kind(mode) == FILE && latest(METADATA) <= version::outdated(0, self.brick) {
+            Box::pin(self.add_creation_xattrs(gfid, inode.present(), &mut xdata)).await?;
+        }
         self.change(match kind(mode) {
             DIRECTORY => Request::MkDir(MkDir { parent, mode, name, xdata, ..MkDir::default() }),
             SYMBOLIC_LINK => {

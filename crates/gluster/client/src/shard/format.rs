@@ -12,7 +12,7 @@ use crate::replicate::RequestedXattrs;
 const BLOCK_SIZE: &str = "trusted.glusterfs.shard.block-size";
 /// Four big-endian 64-bit counters: the size, [`Geometry::cuts`], the number of allocated 512-byte blocks, and
 /// zero. Upstream ignores the second.
-pub(super) const FILE_SIZE: &str = "trusted.glusterfs.shard.file-size";
+pub(crate) const FILE_SIZE: &str = "trusted.glusterfs.shard.file-size";
 pub(crate) const XATTRS: [&str; 2] = [BLOCK_SIZE, FILE_SIZE];
 
 /// The limits of `features.shard-block-size`.

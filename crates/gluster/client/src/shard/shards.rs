@@ -247,16 +247,24 @@ impl Sharding {
         Err(Errno::NOTCONN)
     }
 
-    /// Flushes a healed shard, because a power failure could restore a changelog that self-heal has cleared.
-    async fn is_durably_healed(&self, shard: &Arc<Inode>) -> Result<bool, Errno> {
-        let epoch: u64 = self.volume.transport().epoch();
-        if !self.volume.is_healed(shard).await? {
-            return Ok(false);
+    /// Prepares the unlink of a healed shard, which may reach only some bricks. A replicated shard is emptied, because
+    /// a concurrent write may yet leave a copy stale. The flush keeps a power failure from restoring a changelog that
+    /// self-heal has cleared. Returns the number of blocks that have been freed.
+    async fn retire(&self, shard: &Arc<Inode>, size_lock: &FileLock<'_>) -> Result<u64, Errno> {
+        let mut freed: u64 = 0;
+        if self.volume.subvolumes()[shard.subvolume()].replica_count() > 1 {
+            self.volume.check_file_lock(size_lock)?;
+            freed = self
+                .volume
+                .change_data(&Caller::default(), (shard, None), DataChange::Truncate(0), true)
+                .await?
+                .pre
+                .blocks;
         }
         let sync: DataChange<'_> = DataChange::Sync { data_only: false };
         self.volume.change_data(&Caller::default(), (shard, None), sync, true).await?;
         self.volume.release_eager_lock_of(shard).await;
-        Ok(self.volume.transport().epoch() == epoch)
+        Ok(freed)
     }
 
     async fn remove_shard(
@@ -276,8 +284,15 @@ impl Sharding {
         // The post-op would fail once the shard is gone.
         self.volume.release_eager_lock_of(&shard).await;
         if let Some(size_lock) = size_lock {
-            if optional(Box::pin(self.is_durably_healed(&shard)).await)? == Some(false) {
-                return Ok(Removed { kept: vec![index], ..Removed::default() });
+            let epoch: u64 = self.volume.transport().epoch();
+            let kept = |blocks: u64| Ok(Removed { blocks, kept: vec![index], gone: Vec::new() });
+            if optional(Box::pin(self.volume.is_healed(&shard)).await)? == Some(false) {
+                return kept(0);
+            }
+            if let Some(freed) = optional(Box::pin(self.retire(&shard, size_lock)).await)?
+                && self.volume.transport().epoch() != epoch
+            {
+                return kept(freed);
             }
             // Without the lock, the shard may hold what another client has written since.
             self.volume.check_file_lock(size_lock)?;

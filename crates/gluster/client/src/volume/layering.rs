@@ -291,7 +291,11 @@ impl Volume {
         };
         let differences: Vec<(usize, Vec<u8>)> =
             found.requested.all_values(key).map(|(member, old)| (member, difference(old))).collect();
-        if found.requested.is_complete() && differences.iter().flat_map(|it| &it.1).all(|byte| *byte == 0) {
+        // A disperse set does not show the bricks that an interrupted update has missed.
+        if self.dispersal.is_none()
+            && found.requested.is_complete()
+            && differences.iter().flat_map(|it| &it.1).all(|byte| *byte == 0)
+        {
             return Ok((found.attributes, true));
         }
         let (gfid, first): (Gfid, &(usize, Vec<u8>)) =

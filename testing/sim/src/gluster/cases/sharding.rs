@@ -212,3 +212,25 @@ fn a_healed_size_survives_a_power_cut() {
          c1 Write a w0; c1 Stat a",
     );
 }
+
+#[test]
+fn a_change_that_relies_on_an_interrupted_size_update_lasts() {
+    for (first, change) in [("w1", "w2"), ("w2", "t0")] {
+        for (missed, next) in [(0, 1), (2, 0)] {
+            let script = format!(
+                "c0 Write a {first}; sync; within 30: cut b{missed}, kill c0; c0 Write a {change}; mend
+                 c1 Write a {change}; wait 2500; cut b{next}; c0 Stat a"
+            );
+            check(&Shape { shard_bytes: Some(6), ..sharded(1, Replication::Dispersed(2, 1)) }, script.leak());
+        }
+    }
+}
+
+#[test]
+fn an_interrupted_truncation_does_not_undo_a_concurrent_write() {
+    check(
+        &Shape { shard_bytes: Some(8), ..sharded(1, Replication::TwoAuto) },
+        "c0 Write a w2; cut b1 c1; c1 Chmod a; c1 Write a p w2 &; wait 80 &; c0 Write a t1 &
+         until c0>b0 EntryLk internal &; stall c0 b0 &; stall c0 b1 &; on c0>b0 Unlink: kill c0",
+    );
+}
