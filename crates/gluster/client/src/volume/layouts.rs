@@ -12,7 +12,7 @@ use uuid::Uuid;
 use super::directory_renames::RenameIntent;
 use super::entry_ops::gfid_xdata;
 use super::lookup::ATTEMPTS_MAX;
-use super::subvolume_inode::{SubvolumeInode, Xattrs, optional};
+use super::subvolume_inode::{SubvolumeInode, Xattrs, dht_caller, optional};
 use super::{SetAttributes, Volume};
 use crate::Errno;
 use crate::inode::DIRECTORY;
@@ -155,6 +155,13 @@ impl Volume {
                 match copy_directory_metadata(model, copy).await {
                     // The model is in split brain, which can be resolved only if the lookup succeeds.
                     Err(Errno::IO) => {}
+                    // An rmdir that had lost its lock has removed the model. The bare copy must not take its place.
+                    Err(errno @ (Errno::NOENT | Errno::STALE))
+                        if !model.has_name(parent, name).await? && copy.has_name(parent, name).await? =>
+                    {
+                        let _ = Box::pin(self.rmdir_at(&dht_caller(), *at, parent, name, model.gfid)).await;
+                        return Err(errno);
+                    }
                     copied => copied?,
                 }
                 layout.ranges[*at] = Some(part);

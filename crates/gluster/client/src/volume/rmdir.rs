@@ -133,7 +133,7 @@ impl Volume {
         if copies().any(|(_, found)| found.rename.is_some()) { Ok(()) } else { Err(Errno::IO) }
     }
 
-    async fn rmdir_at(
+    pub(super) async fn rmdir_at(
         &self,
         caller: &Caller<'_>,
         at: usize,
