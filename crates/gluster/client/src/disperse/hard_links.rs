@@ -29,6 +29,8 @@ pub struct MissedLinks {
     gfid: Gfid,
     /// The bricks that are good for the directory of that name, and would lose the file with it.
     pub lacking: BrickSet,
+    /// Also the stale ones. If the file survived only with their help, self-heal would restore the removed name.
+    with_one_name: BrickSet,
 }
 
 impl DisperseSet {
@@ -47,7 +49,11 @@ impl DisperseSet {
         let missed = |(_, linked): (usize, &Iatt)| {
             let lacking = files().filter(|(_, it)| it.gfid == linked.gfid && it.nlink == 1);
             let lacking: BrickSet = lacking.map(|(brick, _)| brick).collect();
-            MissedLinks { gfid: linked.gfid, lacking: lacking.intersection(directory.good()) }
+            MissedLinks {
+                gfid: linked.gfid,
+                lacking: lacking.intersection(directory.good()),
+                with_one_name: lacking,
+            }
         };
         Ok(files().filter(|(_, it)| it.nlink > 1).map(missed).find(|it| !it.lacking.is_empty()))
     }
@@ -88,7 +94,7 @@ impl DisperseSet {
             lacking = match self.heal_link(parent, &name).await {
                 Ok(healed) if healed.inode == Some(missed.gfid) => missed.lacking.difference(healed.settled),
                 Ok(_) | Err(Errno::NOENT | Errno::STALE) => continue,
-                Err(_) => missed.lacking,
+                Err(_) => missed.with_one_name,
             };
             if lacking.is_empty() {
                 break;
