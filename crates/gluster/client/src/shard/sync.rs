@@ -93,11 +93,30 @@ impl ShardedFile<'_> {
             self.store_delayed().await;
         }
         let _turn: MutexGuard<'_, ()> = self.state.syncing.lock().await;
+        let (base, shards) =
+            join(self.sync_base(caller), self.sync_shards(self.state.take_unsynced(), data_only)).await;
+        base.and(shards.inspect_err(|_| self.state.note_sync_failed()))
+    }
+
+    /// A replica that misses the flush is blamed for data only, but a power cut could also take its size. It is
+    /// therefore blamed for metadata first.
+    async fn sync_base(&self, caller: &Caller<'_>) -> Result<(), Errno> {
         // The size is an xattr, which fdatasync(2) would leave out.
         let sync: BlockChange<'_> = BlockChange::if_present(DataChange::Sync { data_only: false });
-        let base = self.on_block(caller, 0, &sync);
-        let (base, shards) = join(base, self.sync_shards(self.state.take_unsynced(), data_only)).await;
-        base.and(shards.inspect_err(|_| self.state.note_sync_failed()))
+        loop {
+            let epoch: u64 = self.volume.transport().epoch();
+            if self.state.has_resized() && !self.volume.has_had_all_bricks_since(epoch) {
+                let _turn: MutexGuard<'_, ()> = self.state.updating.lock().await;
+                let mut base: Base = Box::pin(self.base()).await?;
+                if !base.inspection.xattrs.is_complete() {
+                    Box::pin(self.store_size(&mut base, |size| size)).await?;
+                }
+            }
+            self.on_block(caller, 0, &sync).await?;
+            if !self.state.has_resized() || self.volume.transport().epoch() == epoch {
+                return Ok(());
+            }
+        }
     }
 
     async fn sync_shards(&self, unsynced: Unsynced, data_only: bool) -> Result<(), Errno> {

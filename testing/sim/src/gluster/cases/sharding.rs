@@ -234,3 +234,11 @@ fn an_interrupted_truncation_does_not_undo_a_concurrent_write() {
          until c0>b0 EntryLk internal &; stall c0 b0 &; stall c0 b1 &; on c0>b0 Unlink: kill c0",
     );
 }
+
+#[test]
+fn a_replica_that_misses_an_fsync_does_not_restore_the_old_size() {
+    check(
+        &sharded(1, Replication::Three),
+        "c0 Write a w1 s; sync; c0 Write a t1 p s &; wait 150 &; cut b1; power b1; mend; c1 Stat a",
+    );
+}
