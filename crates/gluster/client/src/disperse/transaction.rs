@@ -303,12 +303,13 @@ impl DisperseSet {
     /// version. Returns those that have disconnected, and that the step must therefore not name.
     async fn store_zero_version(&self, transaction: &Transaction, members: BrickSet) -> BrickSet {
         let unversioned: BrickSet = transaction.found.select(|it| !it.has_version).intersection(members);
-        if unversioned.is_empty() {
+        if unversioned.is_empty() && transaction.gfid() != gluster_format::ROOT {
             return BrickSet::NONE;
         }
         let zeros = |target: &Target, number| target.set_xattr(number, VERSION.as_bytes(), counters(&[0; 2]));
         self.send_own(transaction, unversioned, zeros).await;
-        self.send_own(transaction, unversioned, flush_version).await.failed_with(Errno::NOTCONN)
+        // Another client may have been interrupted before this flush.
+        self.send_own(transaction, members, flush_version).await.failed_with(Errno::NOTCONN)
     }
 
     async fn send_mark(
