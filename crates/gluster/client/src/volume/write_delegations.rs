@@ -7,8 +7,8 @@ use gluster_format::Gfid;
 use gluster_format::write_delegation::GRACE;
 
 use super::Volume;
-use crate::Errno;
 use crate::write_behind::locked;
+use crate::{Errno, Inode};
 
 const PAUSE: Duration = Duration::from_millis(10);
 
@@ -28,6 +28,17 @@ impl Volume {
 
     pub(crate) fn end_write_delegation(&self, gfid: Gfid) {
         self.subvolumes.iter().for_each(|set| set.end_write_delegation(gfid));
+    }
+
+    /// Heals a file that has buffered changes, after any background heal of this mount.
+    pub(crate) async fn heal_delegated(&self, file: &Inode) -> Result<(), Errno> {
+        for _ in 0..GRACE.as_millis() / PAUSE.as_millis() {
+            match self.subvolumes[file.subvolume()].heal_now(file.gfid).await {
+                Err(Errno::AGAIN) => _ = self.transport.sleep(PAUSE).await,
+                outcome => return outcome,
+            }
+        }
+        Err(Errno::AGAIN)
     }
 
     /// Repeats an acknowledged change whenever a brick returns, for as long as bricks keep its delegations.

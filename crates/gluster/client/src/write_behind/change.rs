@@ -131,9 +131,7 @@ impl Change {
 pub(super) async fn apply(volume: &Volume, inode: &Arc<Inode>, batch: &[Change]) -> Result<(), Errno> {
     let attempt = async || match send(volume, inode, batch).await {
         // Interrupted attempts can leave every brick blamed, and the delegation keeps the self-heal daemon away.
-        Err(Errno::IO)
-            if Box::pin(volume.subvolumes()[inode.subvolume()].heal_now(inode.gfid)).await.is_ok() =>
-        {
+        Err(Errno::IO) if Box::pin(volume.heal_delegated(inode)).await.is_ok() => {
             Box::pin(send(volume, inode, batch)).await
         }
         outcome => outcome,
