@@ -178,9 +178,7 @@ impl Brick {
                 _ => {}
             }
         }
-        self.record_access(call.client.id, request.gfid);
-        let touch = |time: Option<CallTime>| self.touch_at(time, &object, request.gfid, TimeScope::Inode);
-        let post: Iatt = self.write_times.store(request.gfid, call.caller.time, touch)?;
+        let post = self.touch(call, &object, request.gfid, TimeScope::Inode)?;
         fd.note_append(pre.size.max(request.offset)..post.size);
         self.invalidate_others(call.client.id, request.gfid, UP_WRITE_FLAGS, &post, &[]);
         Ok(Success::with_xdata(PrePost { pre, post }, xdata).with_op_ret(written))

@@ -55,7 +55,6 @@ mod thin_arbiter;
 mod trash;
 mod upcall;
 mod write_locks;
-mod write_times;
 mod xattr_fill;
 mod xattrop;
 mod xattrs;
@@ -83,7 +82,6 @@ use statistics::Statistics;
 use striped_locks::StripedLocks;
 use upcall::UpcallRegistry;
 use write_locks::WriteLocks;
-use write_times::WriteTimes;
 
 pub use callback::Upcall;
 pub use client::{Call, Client};
@@ -115,7 +113,6 @@ pub struct Brick {
     /// Serializes read-modify-write sequences on an inode's xattrs.
     inode_locks: StripedLocks,
     write_locks: WriteLocks,
-    write_times: WriteTimes,
     open_inodes: OpenInodes,
     index: Index,
     locks: Locks,

@@ -24,7 +24,6 @@ use crate::statistics::Statistics;
 use crate::striped_locks::StripedLocks;
 use crate::upcall::UpcallRegistry;
 use crate::write_locks::WriteLocks;
-use crate::write_times::WriteTimes;
 
 /// The directories that GlusterFS keeps in a brick's root, with their modes.
 const PRIVATE_DIRECTORIES: [(&str, u32); 6] = [
@@ -118,7 +117,6 @@ impl Brick {
             tree,
             inode_locks: StripedLocks::default(),
             write_locks: WriteLocks::default(),
-            write_times: WriteTimes::default(),
             open_inodes: OpenInodes::default(),
             index,
             locks: Locks::default(),
