@@ -95,6 +95,8 @@ impl WriteBehind {
                 let replicas: &Replicate = this.replicas(&file);
                 if !locked(&this.state).is_stopped
                     && replicas.is_uncontended(&file.gfid)
+// A delegation would hide a dirty mark from self-heal.
+&& replicas.is_healthy(&file.gfid)
                     && replicas.request_delegation(file.gfid).await == Err(Errno::OPNOTSUPP)
                 {
                     locked(&this.walks).paused_until = now + REFUSAL_PAUSE;

@@ -53,3 +53,11 @@ fn the_changes_of_a_walk_outlast_faults() {
         check(&Shape { writes_behind: true, defers_after: Some(0), ..volume(1, Three) }, script.leak());
     }
 }
+
+#[test]
+fn a_walk_does_not_hide_a_dirty_file_from_self_heal() {
+    check(
+        &Shape { writes_behind: true, defers_after: Some(0), ..volume(1, Three) },
+        "c0 Write a; c0 Write b; on c0>b1 Write: kill c0; c0 Write b w0; c0 Stat a + Stat b + Chmod a",
+    );
+}
