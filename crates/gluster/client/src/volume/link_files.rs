@@ -68,6 +68,10 @@ impl Volume {
         let found: Vec<_> = found.iter().cloned().map(optional).collect::<Result<_, _>>()?;
         let present = || found.iter().enumerate().filter_map(|(at, found)| Some((at, found.as_ref()?)));
         let links = present().filter(|(_, found)| found.is_link_file());
+        if data.is_none() && found[hashed].is_some() {
+            // A brick that has missed an interrupted unlink would bring the file back, beside the name's next one.
+            Box::pin(self.blame_disconnected_bricks(parent, name)).await?;
+        }
         let mut is_linked = found[hashed].as_ref().is_some_and(|found| !found.is_link_file());
         for (at, link) in links {
             let instance = self.inode_on(at, link.attributes.gfid);
