@@ -121,10 +121,11 @@ impl Health {
         (size > 0).then_some(size)
     }
 
-    /// Whether a brick is stale although no mark or lock shows a change, as after a power cut.
-    pub fn is_stale_unmarked(&self) -> bool {
+    /// Whether a brick is stale although no mark or lock shows a change, as after a power cut. Versions do not show
+    /// that it `differs_otherwise`.
+    pub fn is_stale_unmarked(&self, differs_otherwise: bool) -> bool {
         let is_quiet: bool = self.select(|it| it.locks > 0 || it.dirty != [0; 2]).is_empty();
-        is_quiet && !self.good().is_empty() && self.good() != self.present()
+        is_quiet && !self.good().is_empty() && (differs_otherwise || self.good() != self.present())
     }
 
     /// Narrows the bricks of the current data version to those with the file's size and whole fragments. Also

@@ -21,6 +21,7 @@ use super::{DisperseSet, version};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::inode::{DIRECTORY, FILE, kind};
+use crate::shard::FILE_SIZE;
 use crate::transport::RawReply;
 
 /// How often a name is looked up while its inode keeps being replaced.
@@ -34,6 +35,13 @@ pub fn attributes_in(reply: &RawReply) -> Result<Iatt, Errno> {
 fn metadata_in(reply: &RawReply) -> Result<Metadata, Errno> {
     let (Reply { xdata, body, .. }, _) = reply.decode::<Reply<'_, Attributes>>()?;
     Ok(Metadata::new(&body.attributes, shared_xattrs(&xdata)))
+}
+
+fn sharded_sizes_differ(answers: &Answers) -> bool {
+    answers
+        .decoded::<Reply<'_, ()>>()
+        .windows(2)
+        .any(|pair| pair[0].1.xdata.get(FILE_SIZE) != pair[1].1.xdata.get(FILE_SIZE))
 }
 
 impl DisperseSet {
@@ -118,7 +126,8 @@ impl DisperseSet {
         let fragments: Vec<Result<Fragment, Errno>> = self.fragments(&answers);
         if let Some((brick, size)) = self.agreed_description(gfid, &answers, &fragments)? {
             let inode: Health = Health::new(fragments, self.data_bricks());
-            if inode.is_stale_unmarked() {
+            let is_sharded: bool = matches!(&request, Request::Lookup(it) if it.xdata.contains(FILE_SIZE));
+            if inode.is_stale_unmarked(is_sharded && sharded_sizes_differ(&answers)) {
                 // If that fails, the next lookup finds the same.
                 let _ = self.request_heal(gfid, inode.good(), inode.kind() == DIRECTORY).await;
             }
