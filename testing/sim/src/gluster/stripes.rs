@@ -3,13 +3,14 @@
 use std::ops::Range;
 
 use gluster_erasure::{CHUNK_BYTES, Code, Instructions};
+use gluster_format::Gfid;
+use gluster_format::brick::GFID;
 use gluster_format::fop::Request;
 
 use super::blocks::BLOCKS;
 use super::disk::Image;
 use super::fragments::JOURNAL;
 use super::history::{Id, Key, id};
-use super::replicas::id_of;
 use super::shards::internal_files;
 use super::world::World;
 
@@ -44,15 +45,15 @@ fn is_confirmed(code: &Code, fragments: &[Fragment], stripe: usize) -> bool {
 }
 
 impl World {
-    /// The fragments of `inode` that `client` can reach in the set of `brick`.
-    fn fragments(&self, client: usize, brick: usize, inode: Id) -> Vec<Fragment> {
+    /// The fragments that `client` can reach in the set of `brick`. A shard and a marker can have the same [`Id`].
+    fn fragments(&self, client: usize, brick: usize, gfid: &Gfid) -> Vec<Fragment> {
         let bricks = self.shape.bricks_of(brick / self.shape.replicas()).enumerate();
         let reachable = bricks.filter(|(_, brick)| {
             self.links[client].to[*brick]
                 .is_some_and(|connection| self.connections[connection].peer.is_some())
         });
         let read = |row: usize, image: &Image| {
-            let copies = image.nodes.iter().filter(|node| id_of(node) == Some(inode));
+            let copies = image.nodes.iter().filter(|node| node.xattr(GFID) == Some(&gfid[..]));
             let node = copies.max_by_key(|node| node.names > 0)?;
             let version: u64 = u64::from_be_bytes(*node.xattr("trusted.ec.version")?.first_chunk()?);
             Some(Fragment { row, version, data: node.data.clone() })
@@ -81,17 +82,15 @@ impl World {
     /// it, or from the fragments' lengths, after which it stores a journal.
     pub fn note_unconfirmed_stripes(&mut self, client: usize, brick: usize, request: &Request<'_>) {
         let chunks = |bytes: u64| (bytes / CHUNK_BYTES as u64) as u32;
-        let (inode, read): (Id, Option<Range<u32>>) = match request {
-            Request::Read(it) => {
-                (id(&it.gfid), Some(chunks(it.offset)..chunks(it.offset + u64::from(it.size))))
-            }
-            Request::SetXattr(it) if it.values.contains(JOURNAL) => (id(&it.gfid), None),
-            Request::FSetXattr(it) if it.values.contains(JOURNAL) => (id(&it.gfid), None),
+        let (gfid, read): (Gfid, Option<Range<u32>>) = match request {
+            Request::Read(it) => (it.gfid, Some(chunks(it.offset)..chunks(it.offset + u64::from(it.size)))),
+            Request::SetXattr(it) if it.values.contains(JOURNAL) => (it.gfid, None),
+            Request::FSetXattr(it) if it.values.contains(JOURNAL) => (it.gfid, None),
             _ => return,
         };
         let code: Code =
             Code::new(self.shape.replicas(), self.shape.redundancy(), Instructions::BASELINE).expect("a set");
-        let fragments: Vec<Fragment> = self.fragments(client, brick, inode);
+        let fragments: Vec<Fragment> = self.fragments(client, brick, &gfid);
         for stripe in read.clone().unwrap_or(0..BLOCKS) {
             let reaching: usize = fragments.iter().filter_map(|it| it.chunk(stripe as usize)).count();
             let is_unconfirmed: bool = match read {
@@ -99,7 +98,7 @@ impl World {
                 None => 0 < reaching && reaching < fragments.len(),
             };
             if is_unconfirmed {
-                for block in self.blocks_in_stripe(brick, inode, stripe) {
+                for block in self.blocks_in_stripe(brick, id(&gfid), stripe) {
                     self.unconfirmed.insert(block);
                     // The stripe stays torn when a later write makes the file's size certain again.
                     if let Key::Block(file, at) = block
