@@ -254,3 +254,30 @@ fn a_rename_between_links_of_one_file_blames_an_absent_brick() {
          cut b1; c0 Rename c a; mend; c0 List",
     );
 }
+
+#[test]
+fn a_file_that_one_brick_has_missed_keeps_a_name_although_both_holders_are_blamed() {
+    check(
+        &volume(1, Three),
+        "c0 Mkdir d; c0 Mkdir e; cut b0; c0 Write d/a w0 s; on c0>b1 Rename: kill c0; c0 Rename d/a e/a; mend
+         cut b1; c0 Write e/c; mend; cut b2; c0 Write d/c; mend",
+    );
+}
+
+#[test]
+fn two_links_stay_removed_although_different_bricks_have_missed_that() {
+    check(
+        &volume(1, Three),
+        "c0 Mkdir d; c0 Mkdir e; c0 Write d/a; c0 Link d/a e/a; cut b0; c0 Write d/a w0 s; mend
+         cut b2; c0 Unlink d/a; mend; cut b1; c0 Unlink e/a; mend",
+    );
+}
+
+#[test]
+fn a_file_stays_removed_although_each_brick_has_missed_one_step_of_its_life() {
+    check(
+        &volume(1, Three),
+        "c0 Mkdir d; c0 Mkdir e; cut b0; c0 Write d/a w0 s; mend
+         cut b2; c0 Rename d/a e/a; mend; cut b1; c0 Unlink e/a; mend",
+    );
+}

@@ -261,8 +261,8 @@ impl Replicate {
     /// exactly one of the bricks in `others` has a name for the inode, other than a parked one.
     ///
     /// With more than two bricks, both that brick and the one being healed may have missed a real removal.
-    /// One of the two must therefore be a heal source, and no source may have removed the inode. `sources`
-    /// are the heal sources of the directory being healed.
+    /// One of the two must therefore be a heal source, unless the rest have missed the inode's creation, and no
+    /// source may have removed the inode. `sources` are the heal sources of the directory being healed.
     async fn doomed_entry(&self, others: BrickSet, gfid: Gfid, sources: BrickSet) -> Option<DoomedEntry> {
         let copies = self.lookup_copies(Loc::Inode(gfid)).await;
         let named: BrickSet = others
@@ -287,15 +287,24 @@ impl Replicate {
                 copy.blames(brick, TransactionType::Data) && !copy.blames(brick, TransactionType::Metadata)
             })
         };
-        let is_alive = (self.replica_count() == 2
+        let lacking: BrickSet = others.difference(named);
+        let witnesses: BrickSet = lacking.intersection(sources).intersection(sources_there);
+        // A creation blames an absent brick once for metadata, and a healer again before it makes a copy there.
+        let never_had_it = |brick: usize| {
+            copies
+                .iter()
+                .flatten()
+                .map(|copy| copy.pending(brick))
+                .all(|[data, metadata, _]| data > 0 && metadata <= 1)
+        };
+        // Any removal would then have needed both holders for its quorum.
+        let was_nowhere_else: bool =
+            !lacking.is_empty() && witnesses.is_empty() && lacking.iter().all(never_had_it);
+        let is_alive: bool = (self.replica_count() == 2
+            || was_nowhere_else
             || !sources.difference(others).is_empty()
             || sources_there.contains(holder))
-            && others
-                .difference(named)
-                .intersection(sources)
-                .intersection(sources_there)
-                .iter()
-                .all(has_missed_it);
+            && witnesses.iter().all(has_missed_it);
         let claims = self.claims(&job, &parent, &lookups, false).ok()?;
         let is_doomed = claims.first().is_none_or(|(_, claim)| claim.attributes.gfid != gfid);
         let is_there = lookups[holder].as_ref().is_ok_and(|seen| seen.attributes.gfid == gfid);
