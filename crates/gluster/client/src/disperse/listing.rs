@@ -43,6 +43,8 @@ struct OpenDirectory {
     returned: FxHashSet<u64>,
     /// The listing has started again on another brick, and skips the names in `returned`.
     is_repeating: bool,
+    /// The brick that has been read to its end, if a second one is being read.
+    finished: BrickSet,
 }
 
 /// The brick that a directory is read from.
@@ -53,14 +55,21 @@ struct Source {
     offset: u64,
     /// No inode awaits healing, so the brick's attributes of the entries are current.
     has_current_attributes: bool,
+    /// A healer cannot replace a directory atomically, so it may have left a name unused on this brick.
+    may_lack_name: bool,
 }
 
 impl DisperseSet {
     /// No brick is called until the first read, which also checks the caller's permission.
     pub(super) fn open_directory(&self, gfid: Gfid) -> RawReply {
         let fd: i64 = self.new_fd();
-        let directory =
-            OpenDirectory { gfid, source: None, returned: FxHashSet::default(), is_repeating: false };
+        let directory = OpenDirectory {
+            gfid,
+            source: None,
+            returned: FxHashSet::default(),
+            is_repeating: false,
+            finished: BrickSet::NONE,
+        };
         locked(&self.directories.0).insert(fd, directory);
         success(OpenedFd { fd })
     }
@@ -78,8 +87,13 @@ impl DisperseSet {
         drop(self.send(connected, brick, &Caller::default(), request));
     }
 
-    /// Opens a directory on a brick that has all its entries.
-    async fn choose_source(self: &Arc<Self>, caller: &Caller<'_>, gfid: Gfid) -> Result<Source, Errno> {
+    /// Opens a directory on a brick that has all its entries, other than `except`.
+    async fn choose_source(
+        self: &Arc<Self>,
+        caller: &Caller<'_>,
+        gfid: Gfid,
+        except: BrickSet,
+    ) -> Result<Source, Errno> {
         let mut lookup = Lookup { gfid, ..Lookup::default() };
         fragment::request_state(&mut lookup.xdata, &self.name);
         lookup.xdata.push(HAS_PENDING.as_bytes(), Value::Int(1));
@@ -94,14 +108,23 @@ impl DisperseSet {
             let transaction: Joined = self.join(gfid, ATTRIBUTES, Access::Read).await?;
             sources = self.require_readable(&transaction).await?;
         }
-        for brick in self.read_order(&gfid, sources).into_iter().map(BrickSet::one) {
+        // One mark is that of an interrupted change, and another that of its repair.
+        let may_lack_name: bool = except.is_empty() && !directory.select(|it| it.dirty[DATA] > 1).is_empty();
+        for brick in self.read_order(&gfid, sources.difference(except)).into_iter().map(BrickSet::one) {
             let connected: ConnectionSnapshot = self.snapshot();
             let request = |_| Request::OpenDir(OpenDir { gfid, ..OpenDir::default() });
             match self.send(&connected, brick, caller, request).await.take(brick) {
                 Err(Errno::NOTCONN) => {}
                 opened => {
                     let fd: i64 = opened?.decode::<Reply<'_, OpenedFd>>()?.0.body.fd;
-                    return Ok(Source { brick, connected, fd, offset: 0, has_current_attributes });
+                    return Ok(Source {
+                        brick,
+                        connected,
+                        fd,
+                        offset: 0,
+                        has_current_attributes,
+                        may_lack_name,
+                    });
                 }
             }
         }
@@ -142,7 +165,7 @@ impl DisperseSet {
         loop {
             let source: &mut Source = match &mut directory.source {
                 Some(source) => source,
-                empty => empty.insert(self.choose_source(caller, directory.gfid).await?),
+                empty => empty.insert(self.choose_source(caller, directory.gfid, directory.finished).await?),
             };
             let (fd, offset): (i64, u64) = (source.fd, source.offset);
             let request = |_| Request::ReadDirP(ReadDir { fd, offset, xdata: xdata.clone(), ..*read });
@@ -155,7 +178,14 @@ impl DisperseSet {
                     page => page?,
                 };
             let (mut reply, _): (Reply<'_, Listing<EntryPlus<'_>>>, &[u8]) = page.decode()?;
-            let Some(last) = reply.body.0.last() else { return Ok(encode(&reply)) };
+            let Some(last) = reply.body.0.last() else {
+                if !source.may_lack_name || directory.returned.len() >= NAMES_MAX {
+                    return Ok(encode(&reply));
+                }
+                self.close_directory(directory.gfid, &source.connected, source.brick, source.fd);
+                (directory.finished, directory.source, directory.is_repeating) = (source.brick, None, true);
+                continue;
+            };
             source.offset = last.offset;
             reply.body.0.retain(|entry| {
                 let mut hasher: DefaultHasher = DefaultHasher::new();
