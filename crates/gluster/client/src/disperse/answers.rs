@@ -12,6 +12,9 @@ use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
 use crate::transport::RawReply;
 
+/// Errors that a sound brick gives for an inode that exists.
+const REFUSALS: [Errno; 4] = [Errno::NODATA, Errno::EXIST, Errno::PERM, Errno::ACCES];
+
 /// Encodes the reply that the layer gives to DHT.
 pub fn encode<'a>(reply: &impl Xdr<'a>) -> RawReply {
     let mut record: Vec<u8> = Vec::with_capacity(512);
@@ -89,9 +92,18 @@ impl Answers {
             {
                 Errno::STALE
             }
+            _ if self.is_refused_or_stale() => Errno::STALE,
             _ if is_reachable && self.0.len() >= needed => Errno::IO,
             _ => Errno::NOTCONN,
         }
+    }
+
+    /// Whether some bricks have refused a request alike, and an unlink has overtaken it on the rest.
+    fn is_refused_or_stale(&self) -> bool {
+        let stale: BrickSet = self.failed_with(Errno::STALE);
+        let is_the_rest =
+            |refused: BrickSet| !refused.is_empty() && refused.len() + stale.len() == self.0.len();
+        !stale.is_empty() && REFUSALS.into_iter().any(|errno| is_the_rest(self.failed_with(errno)))
     }
 
     /// The bricks that succeeded, if they are at least `needed`.
@@ -156,5 +168,22 @@ impl DisperseSet {
             }
             answers
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn error(errors: [Errno; 2]) -> Errno {
+        Answers(errors.repeat(3).into_iter().map(Err).enumerate().collect()).error(4)
+    }
+
+    #[test]
+    fn an_unlink_that_overtakes_a_refused_request_is_no_io_error() {
+        assert_eq!(error([Errno::STALE, Errno::NODATA]), Errno::STALE);
+        assert_eq!(error([Errno::EXIST, Errno::STALE]), Errno::STALE);
+        assert_eq!(error([Errno::STALE, Errno::IO]), Errno::IO);
+        assert_eq!(error([Errno::NODATA, Errno::EXIST]), Errno::IO);
     }
 }
