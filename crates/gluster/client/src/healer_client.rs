@@ -103,10 +103,11 @@ impl HealerClient {
         Ok(self.call(Request::Lookup(request)).await?.decode::<Reply<'_, PrePost>>()?.0.body.pre)
     }
 
-    /// Finds a name of an inode. Returns one for which `is_parked` holds only if the inode has no other.
-    pub async fn locate(&self, gfid: Gfid, is_parked: impl Fn(&Dentry) -> bool) -> Option<Dentry> {
+    /// Finds a name of an inode. Returns one for which `is_last_resort` holds only if the inode has no other.
+    pub async fn locate(&self, gfid: Gfid, is_last_resort: impl Fn(&Dentry) -> bool) -> Option<Dentry> {
         let path: Vec<u8> = self.path(gfid).await;
-        let (mut entry, mut parked, mut reached): (Option<Dentry>, Option<Dentry>, Gfid) = (None, None, ROOT);
+        let (mut entry, mut fallback, mut reached): (Option<Dentry>, Option<Dentry>, Gfid) =
+            (None, None, ROOT);
         for name in path.strip_prefix(b"/")?.split(|byte| *byte == b'/') {
             // The paths of several hard links are joined by colons.
             let mut ends_path: bool = name.ends_with(b":");
@@ -119,16 +120,16 @@ impl HealerClient {
                 }
             }
             if reached == gfid {
-                if !is_parked(entry.as_ref()?) {
+                if !is_last_resort(entry.as_ref()?) {
                     return entry;
                 }
-                (parked, reached) = (entry.take(), ROOT);
+                (fallback, reached) = (entry.take(), ROOT);
             } else if ends_path {
                 // A crash during a rename has left this path behind.
                 reached = ROOT;
             }
         }
-        parked
+        fallback
     }
 
     /// Removes an entry from an index or from the anonymous inode directory. If that fails, the next crawl

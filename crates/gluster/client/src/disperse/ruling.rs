@@ -101,12 +101,10 @@ impl DisperseSet {
                 }
                 return Ok(Ruling { remnant: ruling.remnant, ..Ruling::keep(attributes) });
             }
-            match self.rule_on_rename(
-                &inode,
-                holders.intersection(good),
-                good.difference(holders),
-                attributes,
-            ) {
+            match self
+                .rule_on_rename(&inode, holders.intersection(good), good.difference(holders), attributes)
+                .await
+            {
                 Ruling { winner: None, .. } => {}
                 kept @ Ruling { renamed_on: None, .. } => return Ok(kept),
                 renamed => ruling = renamed,
@@ -165,9 +163,14 @@ impl DisperseSet {
         true
     }
 
+    async fn has_parked_name(&self, gfid: Gfid, brick: usize) -> bool {
+        let found: Option<Dentry> = self.healer(brick).locate(gfid, |(_, name)| !is_parked(name)).await;
+        found.is_some_and(|(_, name)| is_parked(&name))
+    }
+
     /// Rules on a name that too few bricks have, the `holders`. It is half of a rename if the inode depends on
-    /// both the holders and the `others`, and has no more names on the holders.
-    fn rule_on_rename(
+    /// both the holders and the `others`, and has no more names on the holders, not counting a parked one.
+    async fn rule_on_rename(
         &self,
         inode: &Health,
         holders: BrickSet,
@@ -177,8 +180,13 @@ impl DisperseSet {
         let others: BrickSet = others.intersection(inode.named());
         let is_directory: bool = kind(attributes.mode) == DIRECTORY;
         let links = |(_, it): (usize, &Fragment)| if is_directory { 1 } else { it.attributes.nlink };
+        let mut names: Vec<u32> = Vec::new();
+        for holder in inode.fragments(holders).collect::<Vec<(usize, &Fragment)>>() {
+            let is_staged: bool = links(holder) > 1 && self.has_parked_name(attributes.gfid, holder.0).await;
+            names.push(links(holder) - u32::from(is_staged));
+        }
         let is_renamed: bool = others.len() < self.data_bricks()
-            && inode.fragments(holders).map(links).min() <= inode.fragments(others).map(links).max();
+            && names.into_iter().min() <= inode.fragments(others).map(links).max();
         // A rename sets the ctime.
         let latest = |bricks: BrickSet| {
             inode
