@@ -8,7 +8,7 @@
 //! | `c0 Rename d/a b` | an [`Action`] on a path, which is created instead if it is missing; with a final `&` the next step does not wait, with `!` it has to succeed |
 //! | `c0 Mkdir d + Write d/a` | several actions without a pause |
 //! | `c0 GetXattr #1` | an action on the inode that operation 1 has created, without a lookup |
-//! | `c0 Write a w0 t1 r s` | writes block 0, truncates to one block, reads, syncs |
+//! | `c0 Write a w0 t1 r s m` | writes block 0, truncates to one block, reads, syncs, changes the mode |
 //! | `c0 Write a p z1` | pauses for 200 ms with the file open; checks that block 1 holds zeros |
 //! | `c2 heal b0`, `c2 heal b0 full` | an index or full crawl |
 //! | `remount`, `c3 rebalance` | switches to the volfile with the added or removed subvolume; runs the rebalance |
@@ -215,6 +215,7 @@ impl Mount {
                     "t" => FileOp::Truncate(number(word) as u32),
                     "s" => FileOp::Sync { data_only: false },
                     "p" => FileOp::Pause,
+                    "m" => FileOp::Metadata(Action::Chmod),
                     "z" => FileOp::ExpectZeros(number(word) as u32),
                     _ => FileOp::Read,
                 };

@@ -12,6 +12,7 @@ use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, write_delegation};
 
 use super::{LeaseCoverage, LogicalTime, Session};
+use crate::layout::LINK;
 use crate::transport::RawReply;
 
 /// An unused write delegation is given up after twice this time, because other clients would wait for it if this one died.
@@ -150,7 +151,9 @@ impl Session {
     /// Pins the delegation of a file that needs no healing, and returns its attributes.
     pub(crate) fn pin(&mut self, now: Duration, gfid: &Gfid) -> Option<Iatt> {
         self.may_buffer(now, gfid).then_some(())?;
-        let attributes: Iatt = self.cache.facts(gfid)?.attributes;
+        // A change may have to wait for the end of a migration, which would wait for the delegation.
+        let attributes: Iatt =
+            self.cache.facts(gfid).filter(|facts| !facts.xattrs.contains(LINK))?.attributes;
         self.pin_granted(now, gfid);
         Some(attributes)
     }

@@ -1,6 +1,7 @@
 //! Scripts for write-behind and prefetching, whose preconditions few seeds meet.
 
 use super::Replication::{self, Arbiter, Single, Three, TwoAuto};
+use super::distribution::growing;
 use super::{Shape, check, volume};
 
 fn buffering(replication: Replication) -> Shape {
@@ -33,5 +34,13 @@ fn prefetched_data_follows_changes() {
         "c0 Write a w0; c0 Write b w0; c0 Write c w0
          c0 List; c0 Read a; c0 Read b; c0 Write c w1; c0 Read c
          c0 List; c0 Read a; c0 Read b; c1 Write c w2; c0 Read c",
+    );
+}
+
+#[test]
+fn a_buffered_chmod_does_not_wait_for_a_migration_that_waits_for_it() {
+    check(
+        &Shape { writes_behind: true, ..growing(Single) },
+        "c0 Write a w0; remount; c3 rebalance &; until c3>b0 RemoveXattr #1 &; stall c3 b1 &; c0 Write a w0 w1 m",
     );
 }
