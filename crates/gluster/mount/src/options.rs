@@ -124,7 +124,7 @@ impl MountRequest {
             defers_connect: false,
             is_squash_exempt: false,
             is_dry,
-            cache_bytes: 128 << 20,
+            cache_bytes: 64 << 20,
             burst_length: 16,
             copy_threads: std::thread::available_parallelism().map_or(0, |cores| (cores.get() - 1).min(4)),
             over_io_uring: false,
