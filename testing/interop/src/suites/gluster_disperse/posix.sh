@@ -5,6 +5,8 @@ mkdir /srv/local
 for case in "$here"/case-*.sh; do
     name=$(basename $case .sh)
     for place in /mnt/ours /mnt/theirs /srv/local; do
+        # The bricks share ext4's xattr blocks, so a post-op needs space. Eager locks must end before the disk is filled.
+        if [ $name = case-fallocate ]; then sleep 3; fi
         # A client frees the space of a removed file only when its lock has timed out.
         await mkdir $place/$name-${place##*/}
         env -C $place/$name-${place##*/} LC_ALL=C.UTF-8 bash -c ". $case; echo status \$?" &>/mnt/${place##*/}.out
