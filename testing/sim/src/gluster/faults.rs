@@ -10,6 +10,10 @@ use super::world::{Connection, Effect, Event, TO_BRICK, TO_CLIENT, World};
 /// Simulated faults hit read-only calls this many times less often than modifying ones.
 const READ_PERIODS: u64 = 8;
 
+/// The delegations of each mount that loses power delay the workload by their grace period. More such delays would
+/// add up to the time after which it counts as stuck.
+const LOST_MOUNTS_MAX: usize = 6;
+
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Fault {
     /// One client loses its connection to one brick.
@@ -43,7 +47,11 @@ impl World {
             if self.rng.chance(50) { serving } else { self.rng.below(self.servers.len() as u64) as usize };
         match self.rng.pick(&self.shape.faults) {
             Fault::Disconnect => self.disconnect(client, brick),
-            Fault::KillClient if self.shape.buffers_writes() && self.rng.chance(20) => {
+            Fault::KillClient
+                if self.shape.buffers_writes()
+                    && self.rng.chance(20)
+                    && self.write_buffers.lost_mounts() < LOST_MOUNTS_MAX =>
+            {
                 self.cut_client_power(client)
             }
             Fault::KillClient => self.kill_client(client),

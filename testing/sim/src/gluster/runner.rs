@@ -84,7 +84,7 @@ impl Runner {
         scenario(self);
         self.world.lock().injects_faults = false;
         self.await_buffers();
-        if self.world.lock().write_buffers.has_lost_a_mount() {
+        if self.world.lock().write_buffers.lost_mounts() > 0 {
             // A mount's background heal may be waiting for its delegations, with locks that a crawl needs.
             self.wait(GRACE.as_nanos() as u64);
         }

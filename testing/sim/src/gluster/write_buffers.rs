@@ -58,8 +58,8 @@ impl WriteBuffers {
         self.stored.values_mut().for_each(|it| it.is_exposed = true);
     }
 
-    pub fn has_lost_a_mount(&self) -> bool {
-        !self.power_cuts.is_empty()
+    pub fn lost_mounts(&self) -> usize {
+        self.power_cuts.len()
     }
 
     pub fn is_empty(&self) -> bool {
