@@ -86,24 +86,19 @@ impl Answers {
         match self.commonest_error() {
             Some((errno, bricks)) if bricks.len() >= needed => errno,
             Some((errno @ (Errno::NOSPC | Errno::DQUOT), _)) => errno,
-            // The inode was unlinked while the request was on its way to the bricks.
-            Some((Errno::STALE, bricks))
-                if is_reachable && bricks.len() + self.succeeded().len() == self.0.len() =>
-            {
-                Errno::STALE
-            }
-            _ if self.is_refused_or_stale() => Errno::STALE,
+            _ if self.is_overtaken_by_unlink() => Errno::STALE,
             _ if is_reachable && self.0.len() >= needed => Errno::IO,
             _ => Errno::NOTCONN,
         }
     }
 
-    /// Whether some bricks have refused a request alike, and an unlink has overtaken it on the rest.
-    fn is_refused_or_stale(&self) -> bool {
+    /// Whether some bricks have executed or refused a request alike, and an unlink has overtaken it on the rest.
+    fn is_overtaken_by_unlink(&self) -> bool {
         let stale: BrickSet = self.failed_with(Errno::STALE);
-        let is_the_rest =
-            |refused: BrickSet| !refused.is_empty() && refused.len() + stale.len() == self.0.len();
-        !stale.is_empty() && REFUSALS.into_iter().any(|errno| is_the_rest(self.failed_with(errno)))
+        let mut outcomes =
+            REFUSALS.into_iter().map(|errno| self.failed_with(errno)).chain([self.succeeded()]);
+        let gone: usize = stale.union(self.failed_with(Errno::NOENT)).len();
+        !stale.is_empty() && outcomes.any(|alike| alike.len() + gone == self.0.len())
     }
 
     /// The bricks that succeeded, if they are at least `needed`.
