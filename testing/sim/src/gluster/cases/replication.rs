@@ -281,3 +281,12 @@ fn a_file_stays_removed_although_each_brick_has_missed_one_step_of_its_life() {
          cut b2; c0 Rename d/a e/a; mend; cut b1; c0 Unlink e/a; mend",
     );
 }
+
+#[test]
+fn a_parked_file_gets_the_name_that_only_the_arbiter_has() {
+    check(
+        &volume(1, Arbiter),
+        "cut b1; c0 Write a w0 s; c0 Mkdir d; on c0>b2 Rename: kill b0; c0 Rename a d/b; mend
+         cut b0; c1 Write c; mend; c2 heal b0",
+    );
+}

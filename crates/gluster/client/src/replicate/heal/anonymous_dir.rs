@@ -9,7 +9,7 @@ use uuid::Uuid;
 use super::{ANONYMOUS_INODE_DIR_PREFIX, BrickCopy, HealJob};
 use crate::Errno;
 use crate::inode::{DIRECTORY, kind};
-use crate::replicate::{Loc, Replicate};
+use crate::replicate::{Loc, Replicate, TransactionType};
 
 /// The name and gfid of the anonymous inode directory (`use-anonymous-inode`).
 #[derive(Clone, Debug)]
@@ -104,6 +104,17 @@ impl Replicate {
             Ok(_) | Err(Errno::EXIST) => Ok(()),
             Err(errno) => Err(errno),
         }
+    }
+
+    /// Whether a data brick has a copy of `file` that is not stale, and has no name for it but the parked one.
+    pub(super) async fn has_parked_data(&self, file: &BrickCopy) -> bool {
+        let Some(anonymous_dir) = &self.self_heal.anonymous_dir else { return false };
+        let parked: Vec<Result<BrickCopy, Errno>> =
+            self.lookup_copies(Loc::Name(anonymous_dir.gfid, &parked_name(file))).await;
+        self.data_bricks().iter().any(|brick| {
+            !file.blames(brick, TransactionType::Data)
+                && parked[brick].as_ref().is_ok_and(|copy| copy.attributes.nlink == 1)
+        })
     }
 
     /// Removes the parked name of a file that has a proper one again, or that an administrator has given up. Parked

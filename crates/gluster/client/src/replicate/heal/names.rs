@@ -235,6 +235,11 @@ impl Replicate {
             if job.is_partial() || copies.first().is_some_and(|(_, claim)| claim.attributes.gfid == gfid) {
                 continue;
             }
+            // The arbiter's name is not hollow if the heal of the old name has parked the data.
+            if copies.is_empty() && sources.contains(sink) && Box::pin(self.has_parked_data(copy)).await {
+                copies.push((sink, copy));
+                continue;
+            }
             let Some(DoomedEntry { entry: other, is_vouched_for }) =
                 Box::pin(self.doomed_entry(job.members.difference(holders(lookups, copy)), gfid, sources))
                     .await
