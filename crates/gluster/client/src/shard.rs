@@ -32,7 +32,7 @@ use crate::dht_options::parse_size;
 use crate::{Spawner, TranslatorState, Volume};
 
 pub(crate) use file::ShardedFile;
-pub(crate) use format::{FILE_SIZE, SHARD_DIRECTORY, XATTRS, reserved_gfid};
+pub(crate) use format::{FILE_SIZE, SHARD_DIRECTORY, XATTRS, is_internal_directory, reserved_gfid};
 pub(crate) use state::FileState;
 
 /// The options of `features/shard`.

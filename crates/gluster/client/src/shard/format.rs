@@ -50,6 +50,10 @@ pub(crate) fn reserved_gfid(parent: Gfid, name: &[u8]) -> Option<Gfid> {
     all.into_iter().find(|(above, it)| (*above, it.name) == (parent, name)).map(|(_, it)| it.gfid)
 }
 
+pub(crate) fn is_internal_directory(gfid: Gfid) -> bool {
+    [SHARD_DIRECTORY.gfid, MARKER_DIRECTORY.gfid].contains(&gfid)
+}
+
 pub(super) fn marker_name(file: Gfid) -> String {
     Uuid::from_bytes(file).to_string()
 }

@@ -10,6 +10,7 @@ use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::inode::DIRECTORY;
 use crate::replicate::{METADATA_START, Replicate, TransactionType};
+use crate::shard::is_internal_directory;
 
 /// The SETATTR mask for mode and ownership: `GF_SET_ATTR_MODE | GF_SET_ATTR_UID | GF_SET_ATTR_GID`.
 const SET_MODE_AND_OWNER: i32 = 0x1 | 0x2 | 0x4;
@@ -52,6 +53,11 @@ impl Replicate {
             copies[a].mode_and_owner() == copies[b].mode_and_owner() && copies[a].xattrs == copies[b].xattrs
         };
         let Some(first) = direction.sources.iter().next() else {
+            // Clients can create such a directory on different bricks independently, and never change its metadata.
+            if !job.is_partial() && is_internal_directory(job.gfid) {
+                let fullest = (0..copies.len()).max_by_key(|replica| copies[*replica].xattrs.len());
+                return fullest.into_iter().collect();
+            }
             if job.is_partial() || !(1..copies.len()).all(|replica| is_same(0, replica)) {
                 return BrickSet::NONE;
             }
