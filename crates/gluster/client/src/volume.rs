@@ -62,7 +62,7 @@ use crate::transport::Transport;
 pub use attributes::SetAttributes;
 pub(crate) use entry_ops::create_or_open;
 pub use file_io::{Allocation, ReadBytes};
-pub(crate) use file_io::{DataChange, DataTarget};
+pub(crate) use file_io::{ChangeOptions, DataChange, DataTarget};
 pub use healing::BrickPosition;
 pub(crate) use layering::{Expected, FileLock, Inspection, Presence};
 pub use listing::{DirEntry, DirStream};

@@ -99,8 +99,13 @@ impl DisperseSet {
     ) -> Result<RawReply, Errno> {
         checked_end(size, 0)?;
         let target: Target = self.target_of(gfid, fd.unwrap_or(ANONYMOUS_FD))?;
+        let connection: Option<u32> = self.connection();
         let transaction: Joined = self.join(gfid, CONTENTS, Access::Write).await?;
         self.require_readable(&transaction).await?;
+        // The caller's own locks may have been lost while this one was awaited.
+        if self.connection() != connection {
+            return Err(Errno::NOTCONN);
+        }
         let old: u64 = transaction.size();
         if size > old {
             self.trim(&transaction).await?;

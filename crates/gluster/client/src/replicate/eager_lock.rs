@@ -95,17 +95,19 @@ impl EagerLock {
 
 impl Replicate {
     /// Runs an operation that changes a file's data within a data transaction, and returns the bricks'
-    /// replies.
+    /// replies. Each attempt is sent only if `precondition` holds then.
     pub async fn write<'r>(
         self: &Arc<Self>,
         (inode, fds): (&Arc<Inode>, &Fds),
         caller: &Caller<'_>,
         payload: &[u8],
+        precondition: impl Fn() -> Result<(), Errno>,
         request: impl Fn(usize) -> Request<'r>,
     ) -> Result<Replies, Errno> {
         loop {
+            precondition()?;
             let epoch = self.transport.epoch();
-            match self.try_to_write((inode, fds), caller, payload, &request).await {
+            match self.try_to_write((inode, fds), caller, payload, &precondition, &request).await {
                 // The set of connected bricks has changed, so retry. Bricks that have already applied the
                 // write apply it again.
                 Err(Errno::IO | Errno::NOTCONN) if self.transport.epoch() != epoch => {}
@@ -119,6 +121,7 @@ impl Replicate {
         (inode, fds): (&Arc<Inode>, &Fds),
         caller: &Caller<'_>,
         payload: &[u8],
+        precondition: impl Fn() -> Result<(), Errno>,
         request: impl Fn(usize) -> Request<'r>,
     ) -> Result<Replies, Errno> {
         if self.bricks.len() == 1 {
@@ -128,7 +131,10 @@ impl Replicate {
         }
         self.refuse_split_brain(inode).await?;
         let transaction = self.join_transaction(inode, fds).await?;
-        let outcome = self.write_in_transaction(&transaction, caller, payload, request).await;
+        let outcome: Result<Replies, Errno> = match precondition() {
+            Ok(()) => self.write_in_transaction(&transaction, caller, payload, request).await,
+            Err(errno) => Err(errno),
+        };
         let is_contended = |replies: &Replies| {
             replies.successes().any(|(_, answer)| {
                 let locks = answer

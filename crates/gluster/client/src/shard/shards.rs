@@ -15,7 +15,7 @@ use rustc_hash::FxBuildHasher;
 use super::format::{InternalDirectory, SHARD_DIRECTORY, marker_name, shard_name};
 use super::{ShardedFile, Sharding, locked};
 use crate::inode::{FILE, Inode};
-use crate::volume::{DataChange, FileLock, optional};
+use crate::volume::{ChangeOptions, DataChange, FileLock, optional};
 use crate::{Errno, LogicalTime, Volume};
 
 /// How often an operation restarts because another client has created or removed a shard.
@@ -253,16 +253,16 @@ impl Sharding {
     async fn retire(&self, shard: &Arc<Inode>, size_lock: &FileLock<'_>) -> Result<u64, Errno> {
         let mut freed: u64 = 0;
         if self.volume.subvolumes()[shard.subvolume()].replica_count() > 1 {
-            self.volume.check_file_lock(size_lock)?;
+            let options: ChangeOptions<'_> = ChangeOptions { is_exact: true, lock: Some(size_lock) };
             freed = self
                 .volume
-                .change_data(&Caller::default(), (shard, None), DataChange::Truncate(0), true)
+                .change_data(&Caller::default(), (shard, None), DataChange::Truncate(0), options)
                 .await?
                 .pre
                 .blocks;
         }
         let sync: DataChange<'_> = DataChange::Sync { data_only: false };
-        self.volume.change_data(&Caller::default(), (shard, None), sync, true).await?;
+        self.volume.change_data(&Caller::default(), (shard, None), sync, ChangeOptions::default()).await?;
         self.volume.release_eager_lock_of(shard).await;
         Ok(freed)
     }

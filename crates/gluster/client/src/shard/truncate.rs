@@ -12,7 +12,7 @@ use super::format::Geometry;
 use super::shards::{BlockOperation, PARALLEL_MAX, Removed, all};
 use super::state::Delayed;
 use super::write::{BlockChange, range_at};
-use crate::volume::{DataChange, DataTarget};
+use crate::volume::DataTarget;
 use crate::{Errno, SetAttributes, Volume};
 
 /// Finds the length of a block's longest copy.
@@ -91,16 +91,19 @@ impl ShardedFile<'_> {
         }
         let (index, length): (u64, u64) = (size / old.block_size, size % old.block_size);
         if index == 0 || length > 0 {
-            self.volume.check_file_lock(&locked.lock)?;
-            self.cut_block(caller, index, length).await?;
+            self.cut_block(caller, locked, index, length).await?;
         }
         self.volume.check_file_lock(&locked.lock)
     }
 
-    async fn cut_block(&self, caller: &Caller<'_>, index: u64, length: u64) -> Result<(), Errno> {
-        self.change_block(caller, index, BlockChange::if_present(DataChange::Truncate(length)))
-            .await
-            .map(drop)
+    async fn cut_block(
+        &self,
+        caller: &Caller<'_>,
+        locked: &SizeLock<'_>,
+        index: u64,
+        length: u64,
+    ) -> Result<(), Errno> {
+        self.change_block(caller, index, BlockChange::cutting(length, &locked.lock)).await.map(drop)
     }
 
     /// Removes the shards with indices in `range`. One that needs healing is only emptied, and a marker leads the
@@ -123,8 +126,7 @@ impl ShardedFile<'_> {
         self.sharding.mark(self.inode, locked.base.geometry).await?;
         self.sharding.wake_deleter();
         for batch in kept.chunks(PARALLEL_MAX) {
-            self.volume.check_file_lock(&locked.lock)?;
-            all(join_all(batch.iter().map(|index| self.cut_block(caller, *index, 0))).await)?;
+            all(join_all(batch.iter().map(|index| self.cut_block(caller, locked, *index, 0))).await)?;
         }
         Ok(())
     }
@@ -150,8 +152,7 @@ impl ShardedFile<'_> {
                 if locked.base.geometry.size != size {
                     continue;
                 }
-                self.volume.check_file_lock(&locked.lock)?;
-                self.cut_block(caller, index, length).await?;
+                self.cut_block(caller, locked, index, length).await?;
             }
             return self.volume.check_file_lock(&locked.lock);
         }

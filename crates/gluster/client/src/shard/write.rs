@@ -12,7 +12,7 @@ use super::file::{Base, SizeLock};
 use super::format::{FILE_SIZE_MAX, Geometry, Piece, SHARD_DIRECTORY, indices, pieces};
 use super::shards::{BlockOperation, PARALLEL_MAX, all};
 use crate::handle::{O_APPEND, O_DSYNC};
-use crate::volume::{DataChange, DataTarget};
+use crate::volume::{ChangeOptions, DataChange, DataTarget, FileLock};
 use crate::{Allocation, Errno, Volume};
 
 /// How far past the expected offset to search for an interrupted append, since other clients may have appended
@@ -25,15 +25,21 @@ pub(super) struct BlockChange<'a> {
     /// A missing shard is created. The caller then holds the size lock, or else a concurrent truncation could leave
     /// the shard beyond the end of the file.
     creates: bool,
+    /// The size lock, if the change depends on it.
+    lock: Option<&'a FileLock<'a>>,
 }
 
 impl<'a> BlockChange<'a> {
     pub(super) const fn if_present(change: DataChange<'a>) -> Self {
-        Self { change, creates: false }
+        Self { change, creates: false, lock: None }
     }
 
-    const fn creating(change: DataChange<'a>) -> Self {
-        Self { change, creates: true }
+    pub(super) const fn cutting(length: u64, lock: &'a FileLock<'a>) -> Self {
+        Self { change: DataChange::Truncate(length), creates: false, lock: Some(lock) }
+    }
+
+    const fn creating(change: DataChange<'a>, lock: &'a FileLock<'a>) -> Self {
+        Self { change, creates: true, lock: Some(lock) }
     }
 }
 
@@ -50,11 +56,12 @@ impl BlockOperation for BlockChange<'_> {
         caller: &Caller<'_>,
         target: DataTarget<'_>,
     ) -> Result<PrePost, Errno> {
+        let options: ChangeOptions<'_> = ChangeOptions { is_exact: true, lock: self.lock };
         if !matches!(self.change, DataChange::Allocate { .. }) {
-            return volume.change_data(caller, target, self.change, true).await;
+            return volume.change_data(caller, target, self.change, options).await;
         }
         let blocks: u64 = Box::pin(volume.inspect(target.0)).await?.attributes.blocks;
-        let mut done: PrePost = Box::pin(volume.change_data(caller, target, self.change, true)).await?;
+        let mut done: PrePost = Box::pin(volume.change_data(caller, target, self.change, options)).await?;
         // GlusterFS 11's bricks return no pre-op attributes for these operations.
         if done.pre.gfid != done.post.gfid {
             done.pre.blocks = blocks;
@@ -159,13 +166,18 @@ impl ShardedFile<'_> {
         let cuts: u64 = locked.base.geometry.cuts;
         if let Contents::Space(_) = contents {
             self.grow(locked, (range.end - 1) / block_size * block_size).await?;
-            self.fill(caller, range, |piece| BlockChange::creating(contents.of(piece))).await?;
+            self.fill(caller, range, |piece| BlockChange::creating(contents.of(piece), &locked.lock)).await?;
         } else {
             // In order, so that the size never covers bytes that are still to be written.
             for piece in pieces(range.clone(), block_size) {
                 self.grow(locked, piece.index * block_size).await?;
                 self.volume.check_file_lock(&locked.lock)?;
-                self.change_block(caller, piece.index, BlockChange::creating(contents.of(piece))).await?;
+                self.change_block(
+                    caller,
+                    piece.index,
+                    BlockChange::creating(contents.of(piece), &locked.lock),
+                )
+                .await?;
             }
         }
         self.grow(locked, range.end).await?;
@@ -286,9 +298,11 @@ impl ShardedFile<'_> {
         {
             Err(Errno::OPNOTSUPP)
         } else {
-            self.fill(caller, &range, |piece| BlockChange::creating(Contents::Space(what).of(piece)))
-                .await
-                .map(drop)
+            self.fill(caller, &range, |piece| {
+                BlockChange::creating(Contents::Space(what).of(piece), &locked.lock)
+            })
+            .await
+            .map(drop)
         };
         self.unlock(locked, done).await.map(drop)
     }

@@ -10,7 +10,7 @@ use gluster_format::rpc::Caller;
 
 use super::layouts::ownership;
 use super::migration::PHASE_ONE_BITS;
-use super::{CTIME, DataChange, Volume, as_directory, merge};
+use super::{CTIME, ChangeOptions, DataChange, Volume, as_directory, merge};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::inode::Inode;
@@ -284,6 +284,9 @@ impl Volume {
     /// # Errors
     /// The bricks' error, or ENOTCONN without quorum.
     pub async fn truncate(&self, caller: &Caller<'_>, inode: &Arc<Inode>, size: u64) -> Result<Iatt, Errno> {
-        Ok(self.change_data(caller, (inode, None), DataChange::Truncate(size), false).await?.post)
+        Ok(self
+            .change_data(caller, (inode, None), DataChange::Truncate(size), ChangeOptions::default())
+            .await?
+            .post)
     }
 }

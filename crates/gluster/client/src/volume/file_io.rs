@@ -11,7 +11,7 @@ use gluster_format::fop::{
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::{CallTime, Caller};
 
-use super::{CTIME, MTIME, Volume};
+use super::{CTIME, FileLock, MTIME, Volume};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::handle::{Fds, Handle, O_ACCMODE, O_TRUNC};
@@ -42,6 +42,16 @@ pub(crate) enum DataChange<'a> {
     Sync {
         data_only: bool,
     },
+}
+
+/// What a layer above DHT requires of a [`DataChange`].
+#[derive(Clone, Copy, Default)]
+pub(crate) struct ChangeOptions<'a> {
+    /// The attributes from before and after differ by nothing but this change.
+    pub is_exact: bool,
+    /// The change fails with ENOTCONN once this lock is lost. Repeated after a reconnect, it could destroy what the
+    /// lock's next holder has written.
+    pub lock: Option<&'a FileLock<'a>>,
 }
 
 /// The file data that a brick returned for a READ. It stays in the RPC reply's buffer to avoid a copy.
@@ -240,14 +250,13 @@ impl Volume {
         self.on_cached_subvolume(inode, read).await
     }
 
-    /// Applies a change to a file's data, and returns its attributes from before and after. With `is_exact`,
-    /// they differ by nothing but this change.
+    /// Applies a change to a file's data, and returns its attributes from before and after.
     pub(crate) async fn change_data(
         &self,
         caller: &Caller<'_>,
         (inode, handle): DataTarget<'_>,
         change: DataChange<'_>,
-        is_exact: bool,
+        ChangeOptions { is_exact, lock }: ChangeOptions<'_>,
     ) -> Result<PrePost, Errno> {
         let (gfid, flags): (Gfid, u32) = (inode.gfid, handle.map_or(0, |handle| handle.flags));
         let with_exactness = |mut xdata: Dict<'static>| {
@@ -293,7 +302,7 @@ impl Volume {
             DataChange::Sync { .. } => (caller, &[]),
             _ => (&stamped, &[]),
         };
-        self.modify_data(caller, (inode, handle), payload, request).await
+        self.modify_data(caller, (inode, handle), payload, lock, request).await
     }
 
     async fn change_open_file(
@@ -302,7 +311,10 @@ impl Volume {
         handle: &Handle,
         change: DataChange<'_>,
     ) -> Result<Iatt, Errno> {
-        Ok(self.change_data(caller, (&handle.inode, Some(handle)), change, false).await?.post)
+        Ok(self
+            .change_data(caller, (&handle.inode, Some(handle)), change, ChangeOptions::default())
+            .await?
+            .post)
     }
 
     /// Writes `bytes` at `offset` on all replicas, and returns the file's new attributes.

@@ -9,11 +9,11 @@ use gluster_format::fop::{ANONYMOUS_FD, LockKind, PrePost, Reply, Request, SetXa
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
-use super::Volume;
 use super::file_io::DataTarget;
 use super::rebalance::RECORD;
 use super::rename::FILE_MIGRATE_DOMAIN;
 use super::subvolume_inode::optional;
+use super::{FileLock, Volume};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::handle::{Fds, Handle, O_APPEND};
@@ -225,12 +225,15 @@ impl Volume {
         caller: &Caller<'_>,
         (inode, handle): DataTarget<'_>,
         payload: &[u8],
+        lock: Option<&FileLock<'_>>,
         request: impl Fn(usize, i64) -> Request<'r>,
     ) -> Result<PrePost, Errno> {
+        let holds_lock = || lock.map_or(Ok(()), |lock| self.check_file_lock(lock));
         let change = async |fds: &Fds| {
             let at = fds.subvolume;
             let request = |member: usize| request(at, fds[member]);
-            let replies = self.subvolumes[at].write((inode, fds), caller, payload, request).await?;
+            let replies =
+                self.subvolumes[at].write((inode, fds), caller, payload, holds_lock, request).await?;
             Ok(replies.into_best(BrickSet::NONE)?.decode::<Reply<'_, PrePost>>()?.0.body)
         };
         let change_all = async |at: usize| {

@@ -10,7 +10,7 @@ use gluster_format::write_delegation::{BufferHeader, Timestamp};
 use gluster_format::xdr::Xdr;
 
 use super::store::{self, Buffer};
-use crate::volume::DataChange;
+use crate::volume::{ChangeOptions, DataChange};
 use crate::{Errno, Handle, Inode, SetAttributes, Volume};
 
 /// What an application has asked for.
@@ -149,7 +149,12 @@ async fn send(volume: &Volume, inode: &Arc<Inode>, batch: &[Change]) -> Result<(
     let write = async |(change, offset): (&Change, u64)| {
         let data: DataChange<'_> = DataChange::Write { offset, bytes: change.data() };
         volume
-            .change_data(&change.caller(), (inode, change.origin.handle.as_deref()), data, false)
+            .change_data(
+                &change.caller(),
+                (inode, change.origin.handle.as_deref()),
+                data,
+                ChangeOptions::default(),
+            )
             .await
             .map(drop)
     };

@@ -242,3 +242,22 @@ fn a_replica_that_misses_an_fsync_does_not_restore_the_old_size() {
         "c0 Write a w1 s; sync; c0 Write a t1 p s &; wait 150 &; cut b1; power b1; mend; c1 Stat a",
     );
 }
+
+#[test]
+fn a_truncation_is_not_repeated_after_its_size_lock_is_lost() {
+    check(
+        &Shape { shard_bytes: Some(12), ..sharded(1, Replication::Three) },
+        "c0 Write a; on c0>b0 Write: kill c0; c0 Write a w0; cut b2 c1
+         c1 Write a t2 &; until c1>b0 FXattrOp &; stall c1 b0 &; cut b1 c1 &; mend &; wait 20 &
+         cut b0 c0 &; c0 Write a w0 s",
+    );
+}
+
+#[test]
+fn a_shard_directory_that_was_created_twice_is_no_split_brain() {
+    check(
+        &sharded(1, Replication::Three),
+        "c0 Write a; sync; cut b0; on c0>b2 XattrOp internal: kill c0, power b1; c0 Write a w1; mend
+         cut b2; on c0>b0 XattrOp internal: kill c0, power b1; c0 Write a w1; mend; c1 Write a w1",
+    );
+}
