@@ -140,14 +140,23 @@ impl Volume {
         if let Ok((layout, _)) = &mut done
             && !layout.is_complete()
         {
-            let mds = layout.mds;
-            *layout = Layout { mds, ..self.new_layout(gfid, &self.path(gfid, None), UNCOMMITTED).await };
-            if let Err(errno) = self.write_layout(gfid, layout).await {
-                done = Err(errno);
+            match Box::pin(self.replace_layout(gfid, layout)).await {
+                Ok(new) => *layout = new,
+                Err(errno) => done = Err(errno),
             }
         }
         self.unlock_layout(held);
         done
+    }
+
+    async fn replace_layout(&self, gfid: Gfid, old: &Layout) -> Result<Layout, Errno> {
+        let new: Layout =
+            Layout { mds: old.mds, ..self.new_layout(gfid, &self.path(gfid, None), UNCOMMITTED).await };
+        match self.prepare_new_holders(gfid, old, &new).await {
+            // A split brain can be resolved only if the lookup succeeds.
+            Ok(()) | Err(Errno::IO) => self.write_layout(gfid, &new).await.map(|()| new),
+            Err(errno) => Err(errno),
+        }
     }
 
     pub(super) async fn write_layout(&self, gfid: Gfid, layout: &Layout) -> Result<(), Errno> {

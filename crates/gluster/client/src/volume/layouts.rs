@@ -112,6 +112,24 @@ impl Volume {
         }
     }
 
+    /// Copies a directory's metadata to the subvolumes that have a hash range only in the `new` layout. Bricks check
+    /// permissions, and inherit groups and default ACLs, from their own copy, whose heal may have been interrupted.
+    pub(super) async fn prepare_new_holders(
+        &self,
+        gfid: Gfid,
+        old: &Layout,
+        new: &Layout,
+    ) -> Result<(), Errno> {
+        let Some(model) = old.heal_source() else { return Ok(()) };
+        let has_range = |layout: &Layout, at: usize| layout.ranges[at].is_some_and(HashRange::has_range);
+        for at in
+            (0..new.ranges.len()).filter(|at| *at != model && has_range(new, *at) && !has_range(old, *at))
+        {
+            copy_directory_metadata(self.inode_on(model, gfid), self.inode_on(at, gfid)).await?;
+        }
+        Ok(())
+    }
+
     /// Creates a directory on the subvolumes that lack it, with its owner, mode, times and xattrs. The caller
     /// must not hold the name's namespace lock.
     pub(super) async fn heal_directory(
@@ -213,10 +231,7 @@ pub(super) fn ownership(like: &Iatt) -> SetAttributes {
 
 /// Copies a directory's owner, mode, xattrs and times to another subvolume. Gives up if clients keep changing
 /// them, since those changes reach the copy too.
-pub(super) async fn copy_directory_metadata(
-    model: SubvolumeInode<'_>,
-    copy: SubvolumeInode<'_>,
-) -> Result<(), Errno> {
+async fn copy_directory_metadata(model: SubvolumeInode<'_>, copy: SubvolumeInode<'_>) -> Result<(), Errno> {
     let apply = async |attributes: &Iatt, xattrs: &Xattrs| {
         copy.chown(attributes).await?;
         copy.replace_xattrs(xattrs).await?;

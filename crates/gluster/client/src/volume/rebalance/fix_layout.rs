@@ -7,7 +7,7 @@ use gluster_format::rpc::Caller;
 
 use crate::layout::{HashRange, Layout, UNCOMMITTED};
 use crate::replicate::Loc;
-use crate::volume::layouts::{copy_directory_metadata, ownership, replicate_from_mds};
+use crate::volume::layouts::{ownership, replicate_from_mds};
 use crate::volume::subvolume_inode::{Xattrs, dht_caller};
 use crate::{Errno, Inode, Volume};
 
@@ -33,17 +33,9 @@ impl Volume {
         let updated = async {
             let old = self.read_layout(gfid).await?;
             let new = update(&old);
+            self.prepare_new_holders(gfid, &old, &new).await?;
             let mut changed = new.clone();
             for (at, part) in changed.ranges.iter_mut().enumerate() {
-                let has_range = |part: Option<HashRange>| part.is_some_and(HashRange::has_range);
-                // Bricks check permissions, and inherit groups and default ACLs, from their own copy of the
-                // directory.
-                if let Some(model) = old
-                    .heal_source()
-                    .filter(|model| *model != at && has_range(*part) && !has_range(old.ranges[at]))
-                {
-                    copy_directory_metadata(self.inode_on(model, gfid), self.inode_on(at, gfid)).await?;
-                }
                 part.take_if(|part| Some(*part) == old.ranges[at]);
             }
             if old.has_ranges_of(&new) {
