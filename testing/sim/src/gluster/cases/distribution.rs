@@ -189,3 +189,40 @@ fn stat_never_shows_the_mode_of_a_half_published_destination() {
         "c0 Write a w0; remount; c0 Stat a; c3 rebalance &; until SetAttr #1 700 &; c0 Stat #1",
     );
 }
+
+#[test]
+fn a_power_cut_does_not_leave_only_the_stale_copy_of_a_migrated_file() {
+    check(
+        &growing(Replication::Arbiter),
+        "c0 Write a w0 s; cut b1; c0 Write a w0 s; mend; sync; remount
+         on c3>b0 Unlink: kill c3, power b1, power b2; c3 rebalance",
+    );
+}
+
+#[test]
+fn a_copy_that_a_degraded_disperse_set_has_torn_does_not_replace_the_file() {
+    check(
+        &growing(Replication::Dispersed(2, 1)),
+        "c0 Write a w0 s; sync; remount; c3 rebalance &; until c3>b3 Truncate &; cut b5 &
+         until c3>b3 FXattrOp #1 fd 0 size &; kill c3; mend
+         c3 rebalance &; until c3>b3 FXattrOp #1 fd 0 size [4] &; sync &
+         until c3>b3 Write &; stall c3 b0 &; wait 50 &; power b3",
+    );
+}
+
+#[test]
+fn a_dispersed_destination_survives_a_power_cut_in_a_version_step() {
+    check(
+        &growing(Replication::Dispersed(2, 1)),
+        "c0 Write a w0 s; sync; remount; c3 rebalance &; until c3>b3 Truncate &; stall c3 b4 &; kill b3 &
+         on c3>b5 FXattrOp: kill c3, power b4",
+    );
+}
+
+#[test]
+fn a_half_healed_copy_of_a_directory_gets_its_xattrs_before_a_hash_range() {
+    check(
+        &volume(3, Single),
+        "c0 Mkdir d; power b0; cut b1; c0 Stat d; mend; c0 SetXattr #1; on c0>b0 MkDir: kill c0; c0 Stat d",
+    );
+}

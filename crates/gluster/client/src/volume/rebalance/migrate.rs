@@ -13,7 +13,7 @@ use super::open_file::OpenFile;
 use super::record::{MigrationRecord, Name, RECORD, ReplicaState};
 use crate::Errno;
 use crate::layout::LINK;
-use crate::replicate::{Loc, Readable, is_link};
+use crate::replicate::{Loc, Readable, Replicate, is_link};
 use crate::volume::entry_ops::LINK_MODE;
 use crate::volume::migration::{PHASE_ONE_BITS, is_phase_one};
 use crate::volume::subvolume_inode::{
@@ -136,12 +136,19 @@ impl<'a> Migration<'a> {
     /// not mirror; EINTR if the rebalance was stopped.
     pub async fn run(&self, progress: &RebalanceProgress) -> Result<(), Errno> {
         self.source.posix_lock(LockCommand::Get, LockKind::Write).await?;
+        if self.source.file.volume.dispersal.is_some() {
+            // A version step cannot be completed on a brick that has lost the inode in a power failure.
+            self.destination.file.sync_names(self.names).await?;
+        }
         let attributes = self.source.file.frozen(self.begin()).await?;
         copy(&self.source, &self.destination, &attributes, progress).await?;
         // Flush the source too: clients would stop mirroring if it lost its phase-1 bits in a power failure.
         let (source, destination) =
             futures_util::future::join(self.source.sync(), self.destination.sync()).await;
         source.and(destination)?;
+        if self.destination.may_have_lost_writes() && !is_equal(&self.source, &self.destination).await? {
+            return Err(Errno::BUSY);
+        }
         self.destination.file.sync_names(self.names).await?;
         let switch = async {
             self.source.posix_lock(LockCommand::Set, LockKind::Write).await?;
@@ -309,6 +316,7 @@ pub(super) async fn remove_retired_source(
     {
         return Err(Errno::IO);
     }
+    optional(Box::pin(empty_if_stale(source)).await)?;
     // While a client has the inode open, a brick reuses it for any new link file of this gfid.
     optional(source.remove_xattrs(&[RECORD]).await)?;
     for (parent, name) in names {
@@ -316,6 +324,25 @@ pub(super) async fn remove_retired_source(
     }
     source.sync_names(names).await?;
     optional(clear_marks(destination).await).map(drop)
+}
+
+/// Empties a retired source that has a stale replica. If the unlink then lasts only on the good one, self-heal needs
+/// no source for the rest.
+async fn empty_if_stale(source: SubvolumeInode<'_>) -> Result<(), Errno> {
+    let set: &Replicate = source.subvolume();
+    if set.replica_count() == 1 || source.lookup().await?.readable.data == set.data_bricks() {
+        return Ok(());
+    }
+    let file: OpenFile<'_> = source.open().await?;
+    let empty = async {
+        // No replica may return from a power failure as the file, and be healed from an emptied one.
+        file.sync().await?;
+        file.free_blocks().await;
+        file.sync().await
+    };
+    let emptied: Result<(), Errno> = empty.await;
+    file.close();
+    emptied
 }
 
 pub(super) async fn clear_marks(file: SubvolumeInode<'_>) -> Result<(), Errno> {

@@ -21,6 +21,8 @@ pub(super) struct OpenFile<'a> {
     pub file: SubvolumeInode<'a>,
     fds: Vec<i64>,
     connections: Vec<Option<u32>>,
+    /// The transport's epoch at the open.
+    epoch: u64,
 }
 
 impl<'a> SubvolumeInode<'a> {
@@ -30,6 +32,7 @@ impl<'a> SubvolumeInode<'a> {
             file: self,
             fds: vec![ANONYMOUS_FD; subvolume.replica_count()],
             connections: subvolume.snapshot_connections().connections,
+            epoch: self.volume.transport.epoch(),
         };
         let request = |_| Request::Open(Open { gfid: self.gfid, flags: O_RDWR, ..Open::default() });
         let replies = subvolume.call(self.members(), &dht_caller(), &[], request).await;
@@ -118,6 +121,12 @@ impl OpenFile<'_> {
         if self.connected() == self.file.members() { Ok(()) } else { Err(Errno::NOTCONN) }
     }
 
+    /// Whether unflushed writes may have been lost although the file is still open. A disperse set stays connected
+    /// while one of its bricks loses power, even if the file has no fragment to spare.
+    pub fn may_have_lost_writes(&self) -> bool {
+        self.file.volume.dispersal.is_some() && self.file.volume.transport.epoch() != self.epoch
+    }
+
     pub fn close(&self) {
         let request = |at: usize| {
             Request::Release(Release { gfid: self.file.gfid, fd: self.fds[at], ..Release::default() })
@@ -145,7 +154,7 @@ impl OpenFile<'_> {
         self.call(self.file.members(), &[], request).await.map(drop)
     }
 
-    /// Frees the disk space of a migration's unlinked source by truncating it, since clients may keep it open
+    /// Frees the disk space of a migration's retired source by truncating it, since clients may keep it open
     /// for a long time. If this fails, the space is freed when they close it.
     pub async fn free_blocks(&self) {
         let request = |fd| Request::FTruncate(FTruncate { gfid: self.file.gfid, fd, ..FTruncate::default() });
