@@ -51,7 +51,7 @@ impl DisperseSet {
         self.survey(gfid).await.named() == self.all()
     }
 
-    fn lookup_request(parent: Gfid, name: &[u8]) -> Request<'_> {
+    pub(super) fn lookup_request(parent: Gfid, name: &[u8]) -> Request<'_> {
         Request::Lookup(Lookup { parent, name: name.into(), ..Lookup::default() })
     }
 

@@ -17,6 +17,7 @@ use uuid::Uuid;
 
 use super::fragment::{DATA, METADATA};
 use super::health::Health;
+use super::lookup::attributes_in;
 use super::metadata::xattrs_in;
 use super::transaction::Transaction;
 use super::{DisperseSet, version};
@@ -102,21 +103,41 @@ impl SinkEntry<'_> {
     /// replaced is created again: it may be left on too few bricks to keep its name.
     async fn move_directory_here(&self, gfid: Gfid) -> Result<(), Errno> {
         let (parent, name): Dentry = self.healer().locate(gfid, |_| false).await.ok_or(Errno::AGAIN)?;
+        let Some(replaced) = self.replaced_directory(parent, &name).await? else {
+            return self.rename((parent, &name), self.name).await;
+        };
+        // The copy comes first, so that an interruption leaves enough bricks with the directory.
+        self.add_parked_name(&replaced).await?;
         self.rename((parent, &name), self.name).await?;
-        let good: BrickSet = self.transaction.good();
-        if parent != self.transaction.gfid() || is_parked(&name) || !good.contains(self.brick) {
+        if parent != self.transaction.gfid() {
+            // That directory is not locked. The heal of its name moves the copy there.
             return Ok(());
         }
-        for (brick, entry) in self.set.entries(self.transaction, &name).await? {
-            if let Ok(replaced) = entry
-                && good.contains(brick)
-                && kind(replaced.mode) == DIRECTORY
-                && self.set.survey(replaced.gfid).await.absent().contains(self.brick)
+        self.rename((parent, &parked_name(replaced.gfid)), &name).await
+    }
+
+    /// The directory that this brick lacks, and that another good brick of `parent` has as `name`.
+    async fn replaced_directory(&self, parent: Gfid, name: &[u8]) -> Result<Option<Iatt>, Errno> {
+        if is_parked(name) {
+            return Ok(None);
+        }
+        let good: BrickSet = match parent == self.transaction.gfid() {
+            true => self.transaction.good(),
+            false => self.set.survey(parent).await.good(),
+        };
+        for brick in good.iter().filter(|brick| *brick != self.brick && good.contains(self.brick)) {
+            let entry: Iatt =
+                match self.set.healer(brick).call(DisperseSet::lookup_request(parent, name)).await {
+                    Err(Errno::NOENT | Errno::NODATA | Errno::STALE) => continue,
+                    answer => attributes_in(&answer?)?,
+                };
+            if kind(entry.mode) == DIRECTORY
+                && self.set.survey(entry.gfid).await.absent().contains(self.brick)
             {
-                return SinkEntry { name: &name, ..*self }.create(&replaced).await;
+                return Ok(Some(entry));
             }
         }
-        Ok(())
+        Ok(None)
     }
 
     async fn rename(&self, (old_parent, old_name): (Gfid, &[u8]), new_name: &[u8]) -> Result<(), Errno> {

@@ -279,3 +279,21 @@ fn a_parked_link_does_not_replace_the_old_name_of_a_half_renamed_file() {
          c0 Stat b &; until c0>b1 InodeLk &; mend &; until c0>b2 Link &; on c0>b2 Link: kill c0; c1 Stat a",
     );
 }
+
+#[test]
+fn a_healer_may_die_while_it_undoes_a_rename_over_a_directory() {
+    check(
+        &dispersed(2, 1),
+        "c0 Mkdir d; cut b2; c0 Mkdir e; on c0>b0 Rename: kill c0; c0 RenameDirectory d e; mend
+         within 9: kill c1; c1 Stat d",
+    );
+}
+
+#[test]
+fn undoing_a_rename_restores_its_target_in_another_directory() {
+    check(
+        &dispersed(2, 1),
+        "c0 Mkdir d; c0 Mkdir e; cut b2; c0 Mkdir e/e; on c0>b0 Rename: kill c0; c0 RenameDirectory d e/e; mend
+         c1 Stat d",
+    );
+}
