@@ -51,7 +51,8 @@ impl DisperseSet {
         let (good, mut ruling): (BrickSet, Ruling) = (transaction.good(), Ruling::default());
         let named = || entries.iter().filter_map(|(brick, entry)| Some((*brick, entry.as_ref().ok()?)));
         let (mut has_victim, mut replacement): (bool, Option<&Iatt>) = (false, None);
-        let is_on_all_good: bool = good.difference(named().map(|(brick, _)| brick).collect()).is_empty();
+        let with_entry: BrickSet = named().map(|(brick, _)| brick).collect();
+        let is_on_all_good: bool = good.difference(with_entry).is_empty();
         // A rename's target that has enough fragments only with those of stale bricks.
         let mut half_replaced: Option<&Iatt> = None;
         for (gfid, holders) in groups(named().map(|(brick, it)| (brick, it.gfid))) {
@@ -87,8 +88,11 @@ impl DisperseSet {
             } else {
                 replacement = replacement.or(has_good_holder.then_some(attributes));
             }
+            // Undo an interrupted removal, or the inode would be left with the former name that a stale brick has.
+            let is_half_removed: bool =
+                good.difference(holders).intersection(with_entry.union(inode.named())).is_empty();
             // A rename has replaced the remnant, which cannot be undone.
-            if has_good_holder && ruling.remnant.is_some()
+            if has_good_holder && (is_half_removed || ruling.remnant.is_some())
                 || self.is_last_name(&inode, holders, (transaction.gfid(), name.to_vec()), gfid).await
             {
                 if ruling.remnant.is_none()

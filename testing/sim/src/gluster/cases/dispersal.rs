@@ -297,3 +297,13 @@ fn undoing_a_rename_restores_its_target_in_another_directory() {
          c1 Stat d",
     );
 }
+
+#[test]
+fn an_interrupted_removal_does_not_restore_the_name_that_a_stale_brick_has() {
+    for script in [
+        "c0 Write b w0 s; cut b2; c0 Rename b a; on Unlink: kill c1; c1 Unlink a",
+        "c0 Mkdir e; cut b2; c0 RenameDirectory e d; on RmDir: kill c1; c1 Rmdir d",
+    ] {
+        check(&dispersed(2, 1), script);
+    }
+}
