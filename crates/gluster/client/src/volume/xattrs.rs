@@ -218,7 +218,8 @@ impl Volume {
         let failure: Option<Errno> = (done.await.into_iter().filter_map(|done| optional(done).err()))
             .min_by_key(|errno| *errno == Errno::NOTCONN);
         match (failure, inode.layout().and_then(|layout| layout.mds)) {
-            (Some(Errno::NOTCONN), Some(mds)) => {
+            // An MDS that is being removed may have handed over already, and its count would go with it.
+            (Some(Errno::NOTCONN), Some(mds)) if !self.options.is_decommissioned[mds] => {
                 Box::pin(self.count_missed_xattr_change(mds, inode.gfid)).await
             }
             (failure, _) => failure.map_or(Ok(()), Err),

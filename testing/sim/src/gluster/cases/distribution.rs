@@ -226,3 +226,11 @@ fn a_half_healed_copy_of_a_directory_gets_its_xattrs_before_a_hash_range() {
         "c0 Mkdir d; power b0; cut b1; c0 Stat d; mend; c0 SetXattr #1; on c0>b0 MkDir: kill c0; c0 Stat d",
     );
 }
+
+#[test]
+fn an_xattr_is_not_acknowledged_by_a_drained_subvolume_alone() {
+    check(
+        &Shape { rebalance: Some(Rebalance::RemoveBrick), ..volume(2, Three) },
+        "c0 Mkdir d; sync; remount; c3 rebalance; cut b1; within 9: kill b0; c1 SetXattr d",
+    );
+}
