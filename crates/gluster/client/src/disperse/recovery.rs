@@ -76,8 +76,8 @@ impl DisperseSet {
         Ok(false)
     }
 
-    /// Records the stripes that too few fragments reach as torn, so that the rest of the file can be used. If
-    /// no fragment reaches them, nothing of them is left, and they are cut off.
+    /// Records the stripes that too few fragments reach as torn, so that the rest of the file can be used. Nothing
+    /// is left of those that no fragment reaches, so they are cut off first.
     async fn tear_unbacked(&self, transaction: &Transaction) -> Result<(), Errno> {
         let (stripes, size): (Range<u64>, u64) = (transaction.found().unbacked().clone(), transaction.size());
         let what: String =
@@ -85,9 +85,10 @@ impl DisperseSet {
         self.report(transaction.gfid(), transaction.good(), &what).await;
         transaction.begin_recovery();
         self.prepare(transaction, Change::Data).await?;
-        let length: u64 = stripes.start * CHUNK_BYTES as u64;
-        if transaction.found().select(|it| it.attributes.size > length).is_empty() {
-            return self.store_size(transaction, stripes.start * self.stripe_bytes()).await;
+        let lengths = transaction.found().fragments(self.all()).map(|(_, it)| it.attributes.size);
+        let reached: u64 = lengths.max().unwrap_or_default().div_ceil(CHUNK_BYTES as u64);
+        if reached < stripes.end {
+            return self.store_size(transaction, reached * self.stripe_bytes()).await;
         }
         transaction.contents().journal.add_torn(stripes);
         self.store_journal(transaction).await?;
