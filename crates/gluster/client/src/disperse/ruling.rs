@@ -55,6 +55,7 @@ impl DisperseSet {
         let is_on_all_good: bool = good.difference(with_entry).is_empty();
         // A rename's target that has enough fragments only with those of stale bricks.
         let mut half_replaced: Option<&Iatt> = None;
+        let (mut undone, mut completed): (Option<Ruling>, Option<Ruling>) = (None, None);
         for (gfid, holders) in groups(named().map(|(brick, it)| (brick, it.gfid))) {
             let witness = named()
                 .filter(|(brick, _)| holders.contains(*brick))
@@ -84,6 +85,7 @@ impl DisperseSet {
                 // Undo the rename if its target is readable, or the stale bricks' name for it would be restored.
                 if inode.sources(DATA).len() >= self.data_bricks() {
                     replacement = Some(attributes);
+                    undone = Some(Ruling::keep(attributes));
                 }
             } else {
                 replacement = replacement.or(has_good_holder.then_some(attributes));
@@ -110,9 +112,14 @@ impl DisperseSet {
                 .await
             {
                 Ruling { winner: None, .. } => {}
-                kept @ Ruling { renamed_on: None, .. } => return Ok(kept),
+                kept @ Ruling { renamed_on: None, .. } => completed = completed.or(Some(kept)),
                 renamed => ruling = renamed,
             }
+        }
+        if let Some(completed) = completed {
+            return Ok(undone
+                .filter(|_| ruling.remnant.is_none())
+                .unwrap_or(Ruling { remnant: ruling.remnant, ..completed }));
         }
         // The rename's target is left on too few bricks, so undoing the rename would leave the name unused.
         has_victim |= ruling.remnant.is_some() || half_replaced.is_some();

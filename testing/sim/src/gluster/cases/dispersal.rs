@@ -307,3 +307,13 @@ fn an_interrupted_removal_does_not_restore_the_name_that_a_stale_brick_has() {
         check(&dispersed(2, 1), script);
     }
 }
+
+#[test]
+fn a_half_replaced_inode_does_not_get_the_name_that_a_stale_brick_has() {
+    for script in [
+        "c0 Write b w0; cut b2; c0 Rename b a; c1 Write b w0; on Rename: kill b1; c0 Rename b a",
+        "c0 Mkdir d; cut b2; c0 RenameDirectory d e; c1 Mkdir d; on Rename: kill c1; c1 RenameDirectory d e",
+    ] {
+        check(&dispersed(2, 1), script);
+    }
+}
