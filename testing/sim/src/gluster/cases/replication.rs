@@ -290,3 +290,11 @@ fn a_parked_file_gets_the_name_that_only_the_arbiter_has() {
          cut b0; c1 Write c; mend; c2 heal b0",
     );
 }
+
+#[test]
+fn a_file_keeps_one_of_three_different_names() {
+    check(
+        &volume(1, Arbiter),
+        "c0 Mkdir d; c0 Write d/b w0; c0 Write a w0; cut b1; c0 Rename a d/a; on Rename: kill b2; c1 Rename d/a d/b",
+    );
+}

@@ -263,7 +263,7 @@ impl Replicate {
     }
 
     /// Looks for another name of the inode `gfid` that self-heal is going to remove. Returns it only if
-    /// exactly one of the bricks in `others` has a name for the inode, other than a parked one.
+    /// exactly one of the bricks in `others` has a name for the inode, other than a parked or stale one.
     ///
     /// With more than two bricks, both that brick and the one being healed may have missed a real removal.
     /// One of the two must therefore be a heal source, unless the rest have missed the inode's creation, and no
@@ -279,6 +279,14 @@ impl Replicate {
             places.push((holder, self.locate(holder, gfid).await?));
         }
         places.retain(|(_, (parent, _))| !self.is_anonymous_dir(*parent));
+        if places.len() == 2 && places[0].1 != places[1].1 {
+            // The name on a brick that has missed an earlier rename is going to be removed too.
+            for (holder, entry) in std::mem::take(&mut places) {
+                if !self.is_stale_entry(holder, &entry, gfid).await? {
+                    places.push((holder, entry));
+                }
+            }
+        }
         let [(holder, (directory, name))]: [(usize, Dentry); 1] = places.try_into().ok()?;
         let job = self.start_heal_job(directory).ok()?;
         let (parent, lookups) =
@@ -316,6 +324,19 @@ impl Replicate {
         let is_vouched_for: bool = claims.is_empty() && sources_there.contains(holder);
         (is_alive && is_doomed && is_there)
             .then_some(DoomedEntry { entry: (directory, name), is_vouched_for })
+    }
+
+    /// Whether `holder` is a sink for the directory of an entry, and the inode `gfid` has no claim to the name.
+    async fn is_stale_entry(&self, holder: usize, (directory, name): &Dentry, gfid: Gfid) -> Option<bool> {
+        let job: HealJob = self.start_heal_job(*directory).ok()?;
+        let (parent, lookups) =
+            join(self.inspect(&job), self.lookup_copies(Loc::Name(*directory, name))).await;
+        let parent: Vec<BrickCopy> = parent.ok()?;
+        let claims: Vec<(usize, &BrickCopy)> = self.claims(&job, &parent, &lookups, false).ok()?;
+        Some(
+            !self.entry_sources(&job, &parent).ok()?.contains(holder)
+                && claims.iter().all(|(_, it)| it.attributes.gfid != gfid),
+        )
     }
 
     /// Chooses which of the sources' `copies` keeps the name. Returns `None` if no source has the name.
