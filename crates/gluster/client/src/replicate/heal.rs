@@ -13,6 +13,7 @@ mod direction;
 mod entries;
 mod info;
 mod job;
+mod last_names;
 mod metadata;
 mod moved;
 mod names;

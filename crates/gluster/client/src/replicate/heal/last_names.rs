@@ -1,0 +1,142 @@
+//! Keeps one name of an inode that an interrupted rename has left with different names on different bricks.
+
+use futures_util::future::join;
+use gluster_format::Gfid;
+
+use super::names::{holders, with_gfid};
+use super::{BrickCopy, HealJob};
+use crate::Errno;
+use crate::brick_set::BrickSet;
+use crate::healer_client::Dentry;
+use crate::replicate::{Loc, Replicate, TransactionType};
+
+/// A name of an inode that a name heal would remove.
+struct DoomedEntry {
+    entry: Dentry,
+    /// A heal source has the name, and no other inode claims it.
+    is_vouched_for: bool,
+}
+
+impl Replicate {
+    /// Keeps name heal from removing all names of an inode. After an interrupted rename, two bricks can have
+    /// the inode under different names, each of which a heal would remove. In that case `name` is kept. If
+    /// another inode is entitled to `name`, or if only the other name is on a heal source, the inode is
+    /// instead renamed to its other name, and the function returns true.
+    pub(super) async fn save_last_names<'a>(
+        &self,
+        job: &HealJob,
+        parent: &[BrickCopy],
+        name: &[u8],
+        lookups: &'a [Result<BrickCopy, Errno>],
+        copies: &mut Vec<(usize, &'a BrickCopy)>,
+    ) -> Result<bool, Errno> {
+        let sources = self.entry_sources(job, parent)?;
+        for (sink, copy) in job.members.iter().filter_map(|at| Some((at, with_gfid(&lookups[at])?))) {
+            let gfid = copy.attributes.gfid;
+            if job.is_partial() || copies.first().is_some_and(|(_, claim)| claim.attributes.gfid == gfid) {
+                continue;
+            }
+            // The arbiter's name is not hollow if the heal of the old name has parked the data.
+            if copies.is_empty() && sources.contains(sink) && Box::pin(self.has_parked_data(copy)).await {
+                copies.push((sink, copy));
+                continue;
+            }
+            let Some(DoomedEntry { entry: other, is_vouched_for }) =
+                Box::pin(self.doomed_entry(job.members.difference(holders(lookups, copy)), gfid, sources))
+                    .await
+            else {
+                continue;
+            };
+            // A sink may have missed the unlink of `name`, while a failed link left the other name.
+            let prefers_other: bool = !copies.is_empty() || is_vouched_for && !sources.contains(sink);
+            if prefers_other
+                && matches!(self.lookup_copies(Loc::Name(other.0, &other.1)).await[sink], Err(Errno::NOENT))
+            {
+                Box::pin(self.move_name(job, sink, gfid, (job.gfid, name), (other.0, &other.1), &other))
+                    .await?;
+                return Ok(true);
+            }
+            if copies.is_empty() {
+                copies.push((sink, copy));
+            }
+        }
+        Ok(false)
+    }
+
+    /// Looks for another name of the inode `gfid` that self-heal is going to remove. Returns it only if
+    /// exactly one of the bricks in `others` has a name for the inode, other than a parked or stale one.
+    ///
+    /// With more than two bricks, both that brick and the one being healed may have missed a real removal.
+    /// One of the two must therefore be a heal source, unless the rest have missed the inode's creation, and no
+    /// source may have removed the inode. `sources` are the heal sources of the directory being healed.
+    async fn doomed_entry(&self, others: BrickSet, gfid: Gfid, sources: BrickSet) -> Option<DoomedEntry> {
+        let copies = self.lookup_copies(Loc::Inode(gfid)).await;
+        let named: BrickSet = others
+            .iter()
+            .filter(|at| copies[*at].as_ref().is_ok_and(|copy| copy.attributes.nlink > 0))
+            .collect();
+        let mut places: Vec<(usize, Dentry)> = Vec::new();
+        for holder in named.iter() {
+            places.push((holder, self.locate(holder, gfid).await?));
+        }
+        places.retain(|(_, (parent, _))| !self.is_anonymous_dir(*parent));
+        if places.len() == 2 && places[0].1 != places[1].1 {
+            // The name on a brick that has missed an earlier rename is going to be removed too.
+            for (holder, entry) in std::mem::take(&mut places) {
+                if !self.is_stale_entry(holder, &entry, gfid).await? {
+                    places.push((holder, entry));
+                }
+            }
+        }
+        let [(holder, (directory, name))]: [(usize, Dentry); 1] = places.try_into().ok()?;
+        let job = self.start_heal_job(directory).ok()?;
+        let (parent, lookups) =
+            join(self.inspect(&job), self.lookup_copies(Loc::Name(directory, &name))).await;
+        let parent = parent.ok()?;
+        let sources_there = self.entry_sources(&job, &parent).ok()?;
+        // Blame for data alone comes from a writer. A healer blames for everything, and then creates the
+        // copy.
+        let has_missed_it = |brick| {
+            copies.iter().flatten().any(|copy| {
+                copy.blames(brick, TransactionType::Data) && !copy.blames(brick, TransactionType::Metadata)
+            })
+        };
+        let lacking: BrickSet = others.difference(named);
+        let witnesses: BrickSet = lacking.intersection(sources).intersection(sources_there);
+        // A creation blames an absent brick once for metadata, and a healer again before it makes a copy there.
+        let never_had_it = |brick: usize| {
+            copies
+                .iter()
+                .flatten()
+                .map(|copy| copy.pending(brick))
+                .all(|[data, metadata, _]| data > 0 && metadata <= 1)
+        };
+        // Any removal would then have needed both holders for its quorum.
+        let was_nowhere_else: bool =
+            !lacking.is_empty() && witnesses.is_empty() && lacking.iter().all(never_had_it);
+        let is_alive: bool = (self.replica_count() == 2
+            || was_nowhere_else
+            || !sources.difference(others).is_empty()
+            || sources_there.contains(holder))
+            && witnesses.iter().all(has_missed_it);
+        let claims = self.claims(&job, &parent, &lookups, false).ok()?;
+        let is_doomed = claims.first().is_none_or(|(_, claim)| claim.attributes.gfid != gfid);
+        let is_there = lookups[holder].as_ref().is_ok_and(|seen| seen.attributes.gfid == gfid);
+        let is_vouched_for: bool = claims.is_empty() && sources_there.contains(holder);
+        (is_alive && is_doomed && is_there)
+            .then_some(DoomedEntry { entry: (directory, name), is_vouched_for })
+    }
+
+    /// Whether `holder` is a sink for the directory of an entry, and the inode `gfid` has no claim to the name.
+    async fn is_stale_entry(&self, holder: usize, (directory, name): &Dentry, gfid: Gfid) -> Option<bool> {
+        let job: HealJob = self.start_heal_job(*directory).ok()?;
+        let (parent, lookups) =
+            join(self.inspect(&job), self.lookup_copies(Loc::Name(*directory, name))).await;
+        let parent: Vec<BrickCopy> = parent.ok()?;
+        let claims: Vec<(usize, &BrickCopy)> = self.claims(&job, &parent, &lookups, false).ok()?;
+        Some(
+            !self.entry_sources(&job, &parent).ok()?.contains(holder)
+                && claims.iter().all(|(_, it)| it.attributes.gfid != gfid),
+        )
+    }
+}
