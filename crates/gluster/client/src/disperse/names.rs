@@ -88,13 +88,11 @@ impl DisperseSet {
         let transaction: Joined = self.join(parent, CONTENTS, Access::Write).await?;
         let entries: Box<Entries> = self.entries(&transaction, name).await?;
         let ruling: Ruling = self.rule(&transaction, name, &entries).await?;
-        let (Some(brick), Some(attributes)) = (ruling.renamed_on, &ruling.winner) else {
+        let Some((brick, gfid)) = ruling.renamed_on else {
             return self.enforce(&transaction, name, &entries, ruling).await;
         };
         drop(transaction);
-        if let Some((new_parent, new_name)) =
-            self.healer(brick).locate(attributes.gfid, |(_, it)| is_parked(it)).await
-        {
+        if let Some((new_parent, new_name)) = self.healer(brick).locate(gfid, |(_, it)| is_parked(it)).await {
             let other: Joined = self.join(new_parent, CONTENTS, Access::Write).await?;
             self.heal_name(&other, &new_name).await?;
         }

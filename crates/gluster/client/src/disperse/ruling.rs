@@ -28,8 +28,8 @@ pub type Entries = [(usize, Result<Iatt, Errno>)];
 pub struct Ruling {
     /// The inode that gets the name.
     pub winner: Option<Iatt>,
-    /// An interrupted rename has moved the winner elsewhere on this brick, and that name must be healed first.
-    pub renamed_on: Option<usize>,
+    /// An interrupted rename has moved this inode elsewhere on this brick, and that name must be healed first.
+    pub renamed_on: Option<(usize, Gfid)>,
     /// A file whose removal was interrupted after it had left too few fragments. The rest can go.
     pub remnant: Option<Gfid>,
 }
@@ -111,7 +111,9 @@ impl DisperseSet {
                 .rule_on_rename(&inode, holders.intersection(good), good.difference(holders), attributes)
                 .await
             {
-                Ruling { winner: None, .. } => {}
+                Ruling { winner: None, renamed_on, .. } => {
+                    ruling.renamed_on = ruling.renamed_on.or(renamed_on)
+                }
                 kept @ Ruling { renamed_on: None, .. } => completed = completed.or(Some(kept)),
                 renamed => ruling = renamed,
             }
@@ -206,8 +208,13 @@ impl DisperseSet {
                 .max()
         };
         match (latest(holders), latest(others)) {
-            (Some((here, _)), Some((there, brick))) if is_renamed => {
-                Ruling { renamed_on: (there > here).then_some(brick), ..Ruling::keep(attributes) }
+            (Some((here, _)), Some((there, brick))) if is_renamed => Ruling {
+                renamed_on: (there > here).then_some((brick, attributes.gfid)),
+                ..Ruling::keep(attributes)
+            },
+            // Once this name is used again, a power cut that takes the other one from a single brick could lose the inode.
+            (Some(_), Some((_, brick))) => {
+                Ruling { renamed_on: Some((brick, attributes.gfid)), ..Ruling::default() }
             }
             _ => Ruling::default(),
         }

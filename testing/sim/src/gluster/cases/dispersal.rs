@@ -317,3 +317,11 @@ fn a_half_replaced_inode_does_not_get_the_name_that_a_stale_brick_has() {
         check(&dispersed(2, 1), script);
     }
 }
+
+#[test]
+fn a_rename_is_completed_before_its_old_name_is_used_again() {
+    check(
+        &dispersed(2, 1),
+        "c1 Write b w0; c0 Write a w0 s; on Rename: kill c1; c1 Rename a b; on Create: power b2; c1 Write a",
+    );
+}
