@@ -127,6 +127,7 @@ impl Volume {
         }
         if let Some(target) = &target {
             self.keep_open(caller, target).await?;
+            self.subvolumes[target.subvolume()].keep_good_copy(target).await?;
         }
         let files = self.pin_files(&source, target.as_ref()).await?;
         let done = match self.protect_both(&old, &new).await {
@@ -361,6 +362,7 @@ impl Volume {
                 }
                 return Err(errno);
             }
+            self.subvolumes[source_subvolume].keep_good_copy(source).await?;
             let mut xdata: Dict<'_> = internal_xdata();
             uncounted.into_iter().for_each(|key| xdata.push(key.as_bytes(), Value::text("yes")));
             optional(

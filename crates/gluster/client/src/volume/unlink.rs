@@ -74,6 +74,7 @@ impl Volume {
     ) -> Result<bool, Errno> {
         self.keep_open(caller, inode).await?;
         let cached = inode.subvolume();
+        self.subvolumes[cached].keep_good_copy(inode).await?;
         let remove = self.unlink_on(caller, cached, parent, name, Dict::default());
         let Some(hashed) = hashed else {
             return remove.await.map(|()| true);

@@ -234,3 +234,11 @@ fn an_xattr_is_not_acknowledged_by_a_drained_subvolume_alone() {
         "c0 Mkdir d; sync; remount; c3 rebalance; cut b1; within 9: kill b0; c1 SetXattr d",
     );
 }
+
+#[test]
+fn a_rename_by_link_and_unlink_keeps_the_only_good_copy() {
+    check(
+        &volume(2, Replication::Arbiter),
+        "c0 Mkdir d; c1 Write d/a w0; cut b1; c0 Write b w0 s; mend; on c0>b2 Link: kill b0; c0 Rename b d/a",
+    );
+}

@@ -298,3 +298,23 @@ fn a_file_keeps_one_of_three_different_names() {
         "c0 Mkdir d; c0 Write d/b w0; c0 Write a w0; cut b1; c0 Rename a d/a; on Rename: kill b2; c1 Rename d/a d/b",
     );
 }
+
+#[test]
+fn the_only_good_copy_outlasts_its_name_if_its_brick_has_missed_a_link() {
+    for removal in ["Unlink a", "Rename c a"] {
+        let script = format!(
+            "c0 Write a w0; c0 Write c; cut b0; c0 Link a b; mend; cut b1; c0 Write a w0 s; mend
+             c0 {removal}; c1 Read b !"
+        );
+        check(&volume(1, Arbiter), script.leak());
+    }
+}
+
+#[test]
+fn a_file_keeps_the_arbiters_name_if_the_data_bricks_have_stale_ones() {
+    check(
+        &volume(1, Arbiter),
+        "c0 Mkdir d; c0 Write a w0 s; cut b1; c1 Rename a b; on c1>b0 Rename: kill c1; c1 Rename b d/b; mend
+         cut b0; c0 Write d/b",
+    );
+}

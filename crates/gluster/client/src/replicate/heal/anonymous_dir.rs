@@ -8,7 +8,7 @@ use uuid::Uuid;
 
 use super::{ANONYMOUS_INODE_DIR_PREFIX, BrickCopy, HealJob};
 use crate::Errno;
-use crate::inode::{DIRECTORY, kind};
+use crate::inode::{DIRECTORY, Inode, kind};
 use crate::replicate::{Loc, Replicate, TransactionType};
 
 /// The name and gfid of the anonymous inode directory (`use-anonymous-inode`).
@@ -106,15 +106,29 @@ impl Replicate {
         }
     }
 
-    /// Whether a data brick has a copy of `file` that is not stale, and has no name for it but the parked one.
-    pub(super) async fn has_parked_data(&self, file: &BrickCopy) -> bool {
-        let Some(anonymous_dir) = &self.self_heal.anonymous_dir else { return false };
-        let parked: Vec<Result<BrickCopy, Errno>> =
-            self.lookup_copies(Loc::Name(anonymous_dir.gfid, &parked_name(file))).await;
-        self.data_bricks().iter().any(|brick| {
-            !file.blames(brick, TransactionType::Data)
-                && parked[brick].as_ref().is_ok_and(|copy| copy.attributes.nlink == 1)
-        })
+    /// Prepares the removal of one of a file's names. If the bricks with good data have missed a hard link, they would
+    /// lose the file and leave that link with stale copies, so one of them parks it.
+    pub async fn keep_good_copy(&self, file: &Inode) -> Result<(), Errno> {
+        if file.readable(self.index).is_none_or(|known| known.data == self.data_bricks()) {
+            return Ok(());
+        }
+        let Ok(job) = self.start_heal_job(file.gfid) else { return Ok(()) };
+        let lookups: Vec<Result<BrickCopy, Errno>> =
+            Box::pin(self.lookup_copies(Loc::Inode(file.gfid))).await;
+        let copies = || lookups.iter().flatten();
+        let good = || {
+            let unblamed = self
+                .data_bricks()
+                .iter()
+                .filter(|brick| !copies().any(|it| it.blames(*brick, TransactionType::Data)));
+            unblamed.filter_map(|brick| Some((brick, lookups[brick].as_ref().ok()?)))
+        };
+        let has_missed_link: bool =
+            copies().any(|it| it.attributes.nlink > 1) && good().all(|(_, it)| it.attributes.nlink == 1);
+        match good().next().filter(|_| has_missed_link) {
+            Some((brick, copy)) => Box::pin(self.park(&job, brick, copy)).await,
+            None => Ok(()),
+        }
     }
 
     /// Removes the parked name of a file that has a proper one again, or that an administrator has given up. Parked

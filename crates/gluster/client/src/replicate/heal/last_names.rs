@@ -8,6 +8,7 @@ use super::{BrickCopy, HealJob};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::healer_client::Dentry;
+use crate::inode::FILE;
 use crate::replicate::{Loc, Replicate, TransactionType};
 
 /// A name of an inode that a name heal would remove.
@@ -36,8 +37,8 @@ impl Replicate {
             if job.is_partial() || copies.first().is_some_and(|(_, claim)| claim.attributes.gfid == gfid) {
                 continue;
             }
-            // The arbiter's name is not hollow if the heal of the old name has parked the data.
-            if copies.is_empty() && sources.contains(sink) && Box::pin(self.has_parked_data(copy)).await {
+            // A name that only the arbiter has is not hollow if the data is left without another.
+            if copies.is_empty() && sources.contains(sink) && Box::pin(self.has_nameless_data(copy)).await {
                 copies.push((sink, copy));
                 continue;
             }
@@ -125,6 +126,22 @@ impl Replicate {
         let is_vouched_for: bool = claims.is_empty() && sources_there.contains(holder);
         (is_alive && is_doomed && is_there)
             .then_some(DoomedEntry { entry: (directory, name), is_vouched_for })
+    }
+
+    /// Whether a data brick has a good copy of `file`, and none has a name for it that is neither parked nor stale.
+    async fn has_nameless_data(&self, file: &BrickCopy) -> bool {
+        let gfid: Gfid = file.attributes.gfid;
+        let copies: Vec<Result<BrickCopy, Errno>> = self.lookup_copies(Loc::Inode(gfid)).await;
+        let is_named = |brick: &usize| copies[*brick].as_ref().is_ok_and(|it| it.attributes.nlink > 0);
+        let named: BrickSet = self.data_bricks().iter().filter(is_named).collect();
+        for brick in named.iter() {
+            let Some(entry) = self.locate(brick, gfid).await else { return false };
+            if !self.is_anonymous_dir(entry.0) && self.is_stale_entry(brick, &entry, gfid).await != Some(true)
+            {
+                return false;
+            }
+        }
+        file.kind() == FILE && named.iter().any(|brick| !file.blames(brick, TransactionType::Data))
     }
 
     /// Whether `holder` is a sink for the directory of an entry, and the inode `gfid` has no claim to the name.
