@@ -94,7 +94,13 @@ impl DisperseSet {
         drop(transaction);
         if let Some((new_parent, new_name)) = self.healer(brick).locate(gfid, |(_, it)| is_parked(it)).await {
             let other: Joined = self.join(new_parent, CONTENTS, Access::Write).await?;
-            self.heal_name(&other, &new_name).await?;
+            let healed: Result<HealedName, Errno> = self.heal_name(&other, &new_name).await;
+            drop(other);
+            if new_parent != parent {
+                // A crawl takes the dirty mark of a locked directory for a running transaction.
+                self.end_transaction(new_parent).await;
+            }
+            healed?;
         }
         self.heal_name(&*self.join(parent, CONTENTS, Access::Write).await?, name).await
     }

@@ -325,3 +325,11 @@ fn a_rename_is_completed_before_its_old_name_is_used_again() {
         "c1 Write b w0; c0 Write a w0 s; on Rename: kill c1; c1 Rename a b; on Create: power b2; c1 Write a",
     );
 }
+
+#[test]
+fn a_healers_own_lock_does_not_hide_an_abandoned_dirty_mark() {
+    check(
+        &dispersed(2, 1),
+        "c0 Mkdir d; c0 Write d/a w1 s; cut b2; c1 Link d/a b; on Unlink: kill c0; c0 Unlink b",
+    );
+}
