@@ -59,7 +59,7 @@ impl DisperseSet {
     }
 
     /// The names that any brick records for a file.
-    async fn recorded_names(&self, gfid: Gfid) -> BTreeSet<Dentry> {
+    pub async fn recorded_names(&self, gfid: Gfid) -> BTreeSet<Dentry> {
         let xdata: Dict<'_> = Dict::from_iter([(format!("{GFID2PATH}*").into_bytes(), Value::Uint(0))]);
         let request: Request<'_> = Request::Lookup(Lookup { gfid, xdata, ..Lookup::default() });
         let answers: Answers = self.ask_all(&Caller::default(), gfid, &request).await;

@@ -242,3 +242,19 @@ fn a_rename_by_link_and_unlink_keeps_the_only_good_copy() {
         "c0 Mkdir d; c1 Write d/a w0; cut b1; c0 Write b w0 s; mend; on c0>b2 Link: kill b0; c0 Rename b d/a",
     );
 }
+
+#[test]
+fn a_migration_keeps_a_hard_link_that_one_fragment_has_missed() {
+    check(
+        &growing(Replication::Dispersed(2, 1)),
+        "c0 Mkdir d; c1 Write a w0 s; sync; remount; cut b0; c0 Link a d/b; mend; cut b1; c3 rebalance",
+    );
+}
+
+#[test]
+fn a_link_in_one_bricks_landfill_does_not_prevent_a_migration() {
+    check(
+        &Shape { rebalance: Some(Rebalance::RemoveBrick), ..volume(2, Replication::Arbiter) },
+        "c0 Mkdir d; c1 Write d/b w0; sync; remount; cut b3; c0 Rename d/b a; c0 Rmdir d",
+    );
+}

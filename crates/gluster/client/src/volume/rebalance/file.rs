@@ -114,10 +114,10 @@ impl Candidate<'_> {
         {
             return Ok(Outcome::Settled);
         }
-        if all.len() != attributes.nlink as usize {
+        if all.len() != attributes.nlink as usize && !source.has_link_count(all.len()).await? {
             return Ok(Outcome::Skipped(SkipReason::UnknownHardLinks));
         }
-        let to = match self.choose_destination(hashed, attributes).await? {
+        let to = match self.choose_destination(hashed, attributes, all.len()).await? {
             Ok(to) => to,
             Err(reason) => return Ok(Outcome::Skipped(reason)),
         };
@@ -141,12 +141,13 @@ impl Candidate<'_> {
         &self,
         hashed: usize,
         file: &Iatt,
+        links: usize,
     ) -> Result<Result<usize, SkipReason>, Errno> {
         let (volume, bytes) = (self.volume, allocated_bytes(file));
         if volume.options.is_decommissioned[self.at] {
             return Ok(Ok(volume.placement(self.layout, hashed, bytes).await));
         }
-        if file.nlink > 1 {
+        if links > 1 {
             // Its names hash to different subvolumes, and each would pull it to its own.
             return Ok(Err(SkipReason::HardLinks));
         }

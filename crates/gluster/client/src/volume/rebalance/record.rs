@@ -96,7 +96,11 @@ impl SubvolumeInode<'_> {
         let values = replicas.iter().flat_map(|(_, xattrs)| xattrs.values());
         let stored =
             values.filter_map(|it| brick::parse_gfid2path(it)).map(|(parent, name)| (parent, name.to_vec()));
-        let candidates: std::collections::BTreeSet<Name> = stored.chain(known.iter().cloned()).collect();
+        let mut candidates: std::collections::BTreeSet<Name> = stored.chain(known.iter().cloned()).collect();
+        if let Some(set) = self.volume.disperse_set(self.at) {
+            // The set has answered from one brick, which may have missed a hard link.
+            candidates.extend(set.recorded_names(self.gfid).await);
+        }
         let mut names = Vec::new();
         for (parent, name) in candidates {
             if !self.subvolume().is_anonymous_dir(parent) && self.has_name(parent, &name).await? {
@@ -104,6 +108,14 @@ impl SubvolumeInode<'_> {
             }
         }
         Ok(names)
+    }
+
+    /// Whether most replicas have this link count. A link that self-heal has discarded counts on its brick until the
+    /// landfill is emptied.
+    pub(super) async fn has_link_count(self, links: usize) -> Result<bool, Errno> {
+        let agreeing: usize =
+            self.inspect().await?.iter().filter(|it| it.attributes.nlink as usize == links).count();
+        Ok(2 * agreeing > self.subvolume().replica_count())
     }
 
     /// Fsyncs the parent directories of `names`, skipping any that no longer exist.
