@@ -12,10 +12,12 @@ mod disk;
 mod faults;
 mod final_checks;
 mod fragments;
+mod generator;
 mod history;
 mod mount;
 mod replicas;
 mod runner;
+mod script;
 mod shape;
 mod shards;
 mod stripes;
@@ -39,6 +41,16 @@ pub fn run(seed: u64, tracing: bool) -> Outcome {
         &world::SharedWorld::new(shape::Shape::new(seed), seed, tracing),
         runner::Runner::run_random_workload,
     )
+}
+
+/// Runs the script that `seed` generates. With `tracing`, a script that fails is shortened first.
+pub fn run_generated_script(seed: u64, tracing: bool) -> Outcome {
+    let (shape, mut steps): (shape::Shape, Vec<String>) = generator::generate(seed);
+    let shrinks: bool = tracing && script::run(&shape, &steps.join("; "), seed, false).0.fault.is_some();
+    let timing: u64 = if shrinks { script::shrink(&shape, &mut steps, seed) } else { seed };
+    let text: String = steps.join("; ");
+    let (outcome, _) = script::run(&shape, &text, timing, tracing);
+    Outcome { fault: outcome.fault.map(|fault| format!("{fault} in: {text}")), ..outcome }
 }
 
 /// Boots the simulated volume, runs the given scenario on it, and performs the final checks.

@@ -43,6 +43,8 @@ enum Engine {
     Gfs2,
     /// Simulates the mounts, bricks, self-heal daemon and rebalance of a GlusterFS volume.
     Gluster,
+    /// The same simulation, driven by short generated scripts with aimed faults.
+    GlusterScripts,
 }
 
 impl Engine {
@@ -52,6 +54,7 @@ impl Engine {
             Self::Cluster => "cluster",
             Self::Gfs2 => "gfs2",
             Self::Gluster => "gluster",
+            Self::GlusterScripts => "gluster-scripts",
         }
     }
 
@@ -61,6 +64,7 @@ impl Engine {
             Self::Cluster => sim::cluster::run(seed, tracing),
             Self::Gfs2 => sim::gfs2::run(seed, tracing),
             Self::Gluster => sim::gluster::run(seed, tracing),
+            Self::GlusterScripts => sim::gluster::run_generated_script(seed, tracing),
         }
     }
 }

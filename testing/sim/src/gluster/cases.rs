@@ -1,25 +1,5 @@
 //! Regression scripts for bugs that seeds have found. Unlike a seed, a script survives code changes. Each runs with many timings, with
-//! and without leases, under all checks of the simulation.
-//!
-//! Steps end with `;` or the line. Clients `c0` and `c1` are mounts, `c2` heals, `c3` rebalances. `a` to `c` are files, `d` and `e` directories.
-//!
-//! | step | |
-//! |---|---|
-//! | `c0 Rename d/a b` | an [`Action`] on a path, which is created instead if it is missing; with a final `&` the next step does not wait, with `!` it has to succeed |
-//! | `c0 Mkdir d + Write d/a` | several actions without a pause |
-//! | `c0 GetXattr #1` | an action on the inode that operation 1 has created, without a lookup |
-//! | `c0 Write a w0 t1 r s m` | writes block 0, truncates to one block, reads, syncs, changes the mode |
-//! | `c0 Write a p z1` | pauses for 200 ms with the file open; checks that block 1 holds zeros |
-//! | `c2 heal b0`, `c2 heal b0 full` | an index or full crawl |
-//! | `remount`, `c3 rebalance` | switches to the volfile with the added or removed subvolume; runs the rebalance |
-//! | `cut b1`, `cut b1 c0`, `mend` | all clients lose a brick, or one does; `mend` restores all connections |
-//! | `stall c0 b1` | the client's next calls reach the brick only after 500 ms |
-//! | `kill c0`, `kill b1`, `power b1` | kills a client or brick, or cuts its power; each restarts at once |
-//! | `sync`, `sync b1` | disks write back |
-//! | `on c2>b1 MkDir: kill c2, cut b1` | faults before the reply to the next call with this text in its line of the trace |
-//! | `until c3>b1 Fsync &` | running steps continue until such a call is served |
-//! | `wait 7 &` | running steps continue for 7 ms |
-//! | `within 9: kill c0` | faults at one of the next 9 calls that change a disk |
+//! and without leases, under all checks of the simulation. [`super::script`] documents the steps.
 
 mod buffering;
 mod deferral;
@@ -29,222 +9,22 @@ mod migrating_xattrs;
 mod replication;
 mod sharding;
 
-use std::ops::Range;
-
-use gluster_client::{BrickPosition, Errno};
-
-use super::blocks::NUMBER_BYTES;
-use super::mount::Mount;
-use super::runner::{Runner, rebalance};
-use super::shape::{Phase, Replication, Shape};
-use super::workload::{Action, Entry, FileOp};
-use super::world::{SharedWorld, TO_BRICK, World};
-use super::{MS, simulate};
+use super::script::{run, volume};
+use super::shape::{Replication, Shape};
 
 const TIMINGS: u64 = 120;
 
-/// The configuration of a simulated volume with no random workload, faults or background healing.
-fn volume(subvolumes: usize, replication: Replication) -> Shape {
-    Shape {
-        replication,
-        subvolumes,
-        rebalance: None,
-        mounts_heal: false,
-        is_granular: true,
-        mounts: 2,
-        steps: 0,
-        faults: Vec::new(),
-        outage: 2 * MS,
-        heals_early: false,
-        shard_bytes: None,
-        shards_late: false,
-        block_bytes: NUMBER_BYTES,
-        locks_eagerly: true,
-        writes_behind: false,
-        defers_after: None,
-        is_hasty: false,
-        ..Shape::new(0)
-    }
-}
-
-/// Runs a simulation script under many seeds, each with different timing. Prints the trace and panics at the
-/// first seed that fails a check.
+/// Runs a script with many timings. Prints the trace and panics at the first one that fails a check.
 #[track_caller]
-fn check(shape: &Shape, script: &'static str) {
+fn check(shape: &Shape, script: &str) {
     let mut is_complete = false;
-    for seed in 0..TIMINGS {
-        let mut run = |is_traced| {
-            let shape = Shape {
-                leasing: if seed % 2 == 0 || shape.is_dispersed() { 0 } else { u64::MAX },
-                ..shape.clone()
-            };
-            simulate(&SharedWorld::new(shape, seed, is_traced), |stage| {
-                is_complete |= stage.run_script(script)
-            })
-            .fault
-        };
-        if let Some(fault) = run(false).and_then(|_| run(true)) {
-            panic!("timing {seed}: {fault}");
+    for timing in 0..TIMINGS {
+        let (outcome, has_triggered) = run(shape, script, timing, false);
+        is_complete |= has_triggered;
+        if let Some(fault) = outcome.fault {
+            run(shape, script, timing, true);
+            panic!("timing {timing}: {fault}");
         }
     }
     assert!(is_complete, "a fault of the script waits for a call that is never made");
-}
-
-/// Returns the number in the name of a simulated brick or client, such as `b1` or `c0`.
-fn number(word: &str) -> usize {
-    word[1..].parse().expect("a letter and a number")
-}
-
-impl Runner {
-    /// Runs the simulation until a brick executes a call whose line in the trace contains `text`. Returns
-    /// false if that does not happen within five simulated seconds.
-    fn wait_for(&mut self, text: String) -> bool {
-        self.world.lock().fault_trigger = Some(Box::new(move |_, line, _, _| line.contains(&text)));
-        let until = self.world.lock().now + 5000 * MS;
-        while self.world.lock().fault_trigger.is_some() && self.step(until) {}
-        self.world.lock().fault_trigger.take().is_none()
-    }
-
-    /// Executes a simulation script. Returns whether all the faults that it schedules were triggered.
-    fn run_script(&mut self, script: &'static str) -> bool {
-        let mut is_complete = true;
-        self.run_job(0, "the first mount", Mount::root).expect("no fault has been injected yet");
-        self.wait(40 * MS);
-        self.world.lock().apply_step("sync", None);
-        self.world.lock().injects_faults = true;
-        for step in script.split([';', '\n']).map(str::trim).filter(|step| !step.is_empty()) {
-            self.world.lock().note(|| format!("## {step}"));
-            let words: Vec<&str> = step.trim_end_matches(['&', '!']).split_whitespace().collect();
-            match words[0] {
-                "on" | "within" => is_complete &= self.world.lock().arm_fault(step),
-                "until" => is_complete &= self.wait_for(words[1..].join(" ")),
-                "wait" => self.wait(words[1].parse::<u64>().expect("a number") * MS),
-                "remount" => self.remount(Phase::During),
-                "c0" | "c1" | "c2" | "c3" => self.start(number(words[0]), async move |mount| {
-                    for action in words[1..].split(|word| *word == "+") {
-                        if let Err(errno) = mount.run_step(action).await {
-                            assert!(!step.ends_with('!'), "{step} fails with {errno:?}");
-                            mount.check_error_has_cause(errno);
-                        }
-                    }
-                }),
-                _ => self.world.lock().apply_step(&words.join(" "), None),
-            }
-            if !step.ends_with('&') {
-                self.finish(step);
-                self.wait(40 * MS);
-            }
-        }
-        let mut world = self.world.lock();
-        world.apply_step("mend", None);
-        world.fault_trigger.take().is_none() && is_complete
-    }
-}
-
-impl World {
-    /// Schedules the fault that a line of a simulation script describes. Returns whether the previously
-    /// scheduled fault had been triggered.
-    fn arm_fault(&mut self, step: &'static str) -> bool {
-        let (when, faults) = step.split_once(": ").expect("WHEN: FAULTS");
-        let calls = when.strip_prefix("within ").map_or(1, |calls| calls.parse().expect("a number"));
-        let mut left = 1 + self.rng.below(calls);
-        let ambush = move |world: &mut Self, line: &str, brick, changes: Range<usize>| {
-            left -=
-                u64::from(when.strip_prefix("on ").map_or(!changes.is_empty(), |text| line.contains(text)));
-            if left == 0 {
-                faults.split(", ").for_each(|fault| world.apply_step(fault, Some((brick, changes.clone()))));
-            }
-            left == 0
-        };
-        self.fault_trigger.replace(Box::new(ambush)).is_none()
-    }
-
-    /// Executes one command of a simulation script, such as a fault or a disk sync. `call` is the call being
-    /// served, if any, given as its brick and its range of disk changes.
-    fn apply_step(&mut self, step: &str, call: Option<(usize, Range<usize>)>) {
-        self.had_fault |= !step.starts_with("sync") && step != "mend";
-        match step.split(' ').collect::<Vec<_>>()[..] {
-            ["sync"] => {
-                self.servers.iter().for_each(|server| server.disk.write_back());
-                self.history.written_back();
-            }
-            ["sync", brick] => self.servers[number(brick)].disk.write_back(),
-            ["mend"] => self.restore_connections(),
-            ["cut", brick, ref only @ ..] => {
-                for client in
-                    (0..self.links.len()).filter(|client| only.iter().all(|only| number(only) == *client))
-                {
-                    self.cut(client, number(brick));
-                }
-            }
-            ["stall", client, brick] => {
-                let connection: usize = self.links[number(client)].to[number(brick)].expect("a connection");
-                self.connections[connection].arrivals[TO_BRICK] = self.now + 500 * MS;
-            }
-            ["kill", client] if client.starts_with('c') => self.kill_client(number(client)),
-            ["kill", brick] => {
-                self.kill_brick(number(brick));
-                if let Some((brick, changes)) = call.filter(|(serving, _)| *serving == number(brick)) {
-                    self.interrupt(brick, changes);
-                }
-            }
-            ["power", client] if client.starts_with('c') => self.cut_client_power(number(client)),
-            ["power", brick] => self.cut_power(number(brick)),
-            _ => panic!("unknown step: {step}"),
-        }
-    }
-}
-
-impl Mount {
-    async fn run_step(&self, words: &[&str]) -> Result<(), Errno> {
-        match *words {
-            ["rebalance"] => rebalance(self).await.map(drop),
-            ["heal", brick, ref full @ ..] => {
-                let (brick, replicas) = (number(brick), self.world().shape.replicas());
-                let place = BrickPosition { subvolume: brick / replicas, replica: brick % replicas };
-                let failures: u64 = self.volume.heal(place, !full.is_empty()).await?.failed;
-                if failures == 0 { Ok(()) } else { Err(Errno::AGAIN) }
-            }
-            ["List"] => self.list(&self.look_up_root().await?).await.map(drop),
-            ["List", path] => {
-                self.list(&self.entry_at(path).await?.found.ok_or(Errno::NOENT)?).await.map(drop)
-            }
-            ["Write", path, ref uses @ ..] => {
-                let read = |word: &&str| match &word[..1] {
-                    "w" => FileOp::Write(number(word) as u32),
-                    "t" => FileOp::Truncate(number(word) as u32),
-                    "s" => FileOp::Sync { data_only: false },
-                    "p" => FileOp::Pause,
-                    "m" => FileOp::Metadata(Action::Chmod),
-                    "z" => FileOp::ExpectZeros(number(word) as u32),
-                    _ => FileOp::Read,
-                };
-                let uses: Vec<FileOp> = uses.iter().map(read).collect();
-                self.act_on(Action::Write, &self.entry_at(path).await?, None, Some(&uses)).await
-            }
-            [action, path, ref second @ ..] => {
-                let action = Action::ALL.into_iter().find(|known| format!("{known:?}") == action);
-                if path.starts_with('#') {
-                    let kept = self.cached_inode(number(path) as u32).expect("an inode that was looked up");
-                    return self.act_on_inode(action.expect("an action"), &kept).await;
-                }
-                let entry = self.entry_at(path).await?;
-                let second = match second {
-                    [path] => Some(self.entry_at(path).await?),
-                    _ => None,
-                };
-                self.act_on(action.expect("an action"), &entry, second, Some(&[])).await
-            }
-            _ => panic!("unknown step: {words:?}"),
-        }
-    }
-
-    async fn entry_at(&self, path: &str) -> Result<Entry, Errno> {
-        let mut names = path.chars().filter(|name| *name != '/');
-        let mut entry = self.entry_in(self.root().await?, names.next().expect("a path")).await?;
-        for name in names {
-            entry = self.entry_in(entry.found.ok_or(Errno::NOENT)?, name).await?;
-        }
-        Ok(entry)
-    }
 }

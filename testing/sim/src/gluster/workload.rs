@@ -80,10 +80,8 @@ pub enum FileOp {
     },
     /// A simulated application reads or changes the open file's attributes, long after it looked the file up.
     Metadata(Action),
-    #[cfg(test)]
     Pause,
     /// Reads a block that must hold zeros, although the history would also allow a failed write's data.
-    #[cfg(test)]
     ExpectZeros(u32),
 }
 
@@ -350,12 +348,10 @@ impl Mount {
         let offset = |at| self.offset(at);
         match how {
             FileOp::Read => self.read(file, handle).await,
-            #[cfg(test)]
             FileOp::Pause => {
                 self.sleep(200 * MS).await;
                 Ok(())
             }
-            #[cfg(test)]
             FileOp::ExpectZeros(at) => {
                 self.read(file, handle).await?;
                 assert_eq!(self.seen.borrow()[&Key::Block(file.id(), at)], NOTHING, "block {at}");

@@ -8,3 +8,12 @@ fn a_seed_always_gives_the_same_trace() {
     }
     assert_ne!(trace_hash(0), trace_hash(1));
 }
+
+#[test]
+fn generated_scripts_pass() {
+    for seed in 0..30 {
+        let outcome = sim::gluster::run_generated_script(seed, false);
+        assert_eq!(outcome.fault, None, "seed {seed}");
+        assert!(outcome.requests > 0);
+    }
+}

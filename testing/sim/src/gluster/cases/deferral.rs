@@ -50,7 +50,7 @@ fn the_changes_of_a_walk_outlast_faults() {
              c0 Chmod b + Chmod c + Chmod b + Unlink c &
              wait 8 &; c1 Stat b + Chmod b"
         );
-        check(&Shape { writes_behind: true, defers_after: Some(0), ..volume(1, Three) }, script.leak());
+        check(&Shape { writes_behind: true, defers_after: Some(0), ..volume(1, Three) }, &script);
     }
 }
 

@@ -256,7 +256,7 @@ fn the_quorum_count_does_not_prevent_a_heal() {
         let script = format!(
             "c0 Write a w0 w1 s; sync; within 36: {fault}; c0 Write a w0 t1 w2 + Chmod a + Rename a b"
         );
-        check(&Shape { quorum_count: 3, ..dispersed(2, 1) }, script.leak());
+        check(&Shape { quorum_count: 3, ..dispersed(2, 1) }, &script);
     }
 }
 
@@ -267,7 +267,7 @@ fn a_listing_has_a_name_that_an_interrupted_heal_has_taken_from_one_brick() {
             "c0 Mkdir d; c0 Mkdir e; on c0>b{brick} Rename: kill c0; c0 RenameDirectory d e
              on c1>b{brick} Rename: kill c1; c1 Stat e; c0 List; c1 List"
         );
-        check(&dispersed(2, 1), script.leak());
+        check(&dispersed(2, 1), &script);
     }
 }
 

@@ -221,7 +221,7 @@ fn a_change_that_relies_on_an_interrupted_size_update_lasts() {
                 "c0 Write a {first}; sync; within 30: cut b{missed}, kill c0; c0 Write a {change}; mend
                  c1 Write a {change}; wait 2500; cut b{next}; c0 Stat a"
             );
-            check(&Shape { shard_bytes: Some(6), ..sharded(1, Replication::Dispersed(2, 1)) }, script.leak());
+            check(&Shape { shard_bytes: Some(6), ..sharded(1, Replication::Dispersed(2, 1)) }, &script);
         }
     }
 }
