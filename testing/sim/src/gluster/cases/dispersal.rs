@@ -276,7 +276,7 @@ fn a_parked_link_does_not_replace_the_old_name_of_a_half_renamed_file() {
     check(
         &dispersed(2, 1),
         "c0 Write b; sync; cut b0; c0 Write a; sync; on c0>b1 Rename: kill c0; c0 Rename a b
-         c0 Stat b &; until c0>b1 InodeLk &; mend &; until c0>b2 Link &; on c0>b2 Link: kill c0; c1 Stat a",
+         c0 Stat b &; until c0>b1 InodeLk &; mend &; on Link: kill c0; c1 Stat a",
     );
 }
 
