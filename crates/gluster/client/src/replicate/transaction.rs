@@ -116,7 +116,9 @@ impl Replicate {
         }
         if (has_rejoined || held.members != self.all())
             && let Request::Link(link) = request(0)
+            && Box::pin(self.check_name_is_free(held, link.new_parent, &link.new_name)).await.is_err()
         {
+            Box::pin(self.heal_locked_names(held.members, &transaction.targets)).await;
             Box::pin(self.check_name_is_free(held, link.new_parent, &link.new_name)).await?;
         }
         let marked = if held.members == self.all() {
@@ -124,6 +126,11 @@ impl Replicate {
         } else {
             Some(Box::pin(self.pre_op(held, transaction)).await?)
         };
+        if transaction.creates.is_some() && marked.is_some_and(|verdict| !self.has_quorum(verdict.sources)) {
+            // A stale brick that still has the name would refuse, and the others would keep a creation that no
+            // changelog records.
+            Box::pin(self.heal_locked_names(held.members, &transaction.targets)).await;
+        }
         let bricks = marked.map_or(held.members, |verdict| verdict.replied);
         let mut replies = self.call_on(&held.connected, bricks, caller, &[], &request).await;
         // On a stale brick the name may refer to a different inode, so check which inode each brick acted on.

@@ -318,3 +318,11 @@ fn a_file_keeps_the_arbiters_name_if_the_data_bricks_have_stale_ones() {
          cut b0; c0 Write d/b",
     );
 }
+
+#[test]
+fn a_name_can_be_created_although_the_second_brick_has_missed_its_removal() {
+    let create = "c0 Write a; cut b0; c1 Rename a b; mend; cut b2; c0 Write a !; mend; cut b1; c0 Rename b c";
+    check(&volume(1, Three), create);
+    check(&volume(1, Three), "c0 Mkdir d; cut b0; c1 Rmdir d; mend; cut b2; c0 Mkdir d !");
+    check(&volume(1, Three), "c0 Write a; c0 Write b; cut b0; c1 Unlink b; mend; cut b2; c0 Link a b !");
+}
