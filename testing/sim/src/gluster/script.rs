@@ -15,6 +15,7 @@
 //! | `stall c0 b1` | the client's next calls reach the brick only after 500 ms |
 //! | `kill c0`, `kill b1`, `power b1` | kills a client or brick, or cuts its power; each restarts at once |
 //! | `sync`, `sync b1` | disks write back |
+//! | `unindex b1` | removes the root from the brick's heal index, as a client with an outdated volfile can |
 //! | `on c2>b1 MkDir: kill c2, cut b1` | faults before the reply to the next call with this text in its line of the trace |
 //! | `until c3>b1 Fsync &` | running steps continue until such a call is served |
 //! | `wait 7 &` | running steps continue for 7 ms |
@@ -23,6 +24,9 @@
 use std::ops::Range;
 
 use gluster_client::{BrickPosition, Errno};
+use gluster_format::ROOT;
+use rustix::fs::AtFlags;
+use uuid::Uuid;
 
 use super::blocks::NUMBER_BYTES;
 use super::mount::Mount;
@@ -170,6 +174,14 @@ impl World {
                 self.history.written_back();
             }
             ["sync", brick] => self.servers[number(brick)].disk.write_back(),
+            ["unindex", brick] => {
+                let entry: String = format!(".glusterfs/indices/xattrop/{}", Uuid::from_bytes(ROOT));
+                self.servers[number(brick)]
+                    .disk
+                    .mount()
+                    .unlink(entry.as_bytes(), AtFlags::empty())
+                    .expect("an index entry");
+            }
             ["mend"] => self.restore_connections(),
             ["cut", brick, ref only @ ..] => {
                 for client in

@@ -1,7 +1,7 @@
 //! Regression scripts for replication and self-heal within one replica set.
 
 use super::Replication::{Arbiter, Three, TwoAuto, TwoFixed};
-use super::{check, volume};
+use super::{Shape, check, volume};
 
 #[test]
 fn a_healer_may_die_at_any_call() {
@@ -325,4 +325,12 @@ fn a_name_can_be_created_although_the_second_brick_has_missed_its_removal() {
     check(&volume(1, Three), create);
     check(&volume(1, Three), "c0 Mkdir d; cut b0; c1 Rmdir d; mend; cut b2; c0 Mkdir d !");
     check(&volume(1, Three), "c0 Write a; c0 Write b; cut b0; c1 Unlink b; mend; cut b2; c0 Link a b !");
+}
+
+#[test]
+fn a_blamed_root_is_healed_although_it_is_in_no_index() {
+    check(
+        &Shape { is_granular: false, ..volume(1, Three) },
+        "cut b2; c0 Write a; c0 Unlink a; wait 2000; unindex b0; unindex b1",
+    );
 }

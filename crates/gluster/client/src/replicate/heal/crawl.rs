@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use gluster_format::{Gfid, ROOT};
 use uuid::Uuid;
 
-use super::{ALL_KINDS, ANONYMOUS_INODE_DIR_PREFIX, HealOutcome, locked};
+use super::{ALL_KINDS, ANONYMOUS_INODE_DIR_PREFIX, BrickCopy, HealOutcome, locked};
 use super::{DIRTY_INDEX, ENTRY_CHANGES_INDEX};
 use crate::Errno;
 use crate::brick_set::BrickSet;
@@ -60,6 +60,7 @@ impl Replicate {
     /// # Errors
     /// ENOTCONN if the brick disconnects.
     async fn index_crawl(&self, member: usize) -> Result<(), Errno> {
+        self.index_blaming_root(member).await;
         // Directories first: a new file can be healed only once the sink has its name.
         for index_key in [ENTRY_CHANGES_INDEX, PENDING_INDEX, DIRTY_INDEX] {
             let index = self.healer(member).index_gfid(index_key).await?;
@@ -73,6 +74,16 @@ impl Replicate {
             }
         }
         Ok(())
+    }
+
+    /// Puts the root back into a brick's index if it blames another brick. That blame alone leads to a new replica's
+    /// files, and a process with the previous volfile, which does not see it, removes the index entry as stale.
+    async fn index_blaming_root(&self, member: usize) {
+        let root: Result<BrickCopy, Errno> = self.lookup_copies(Loc::Inode(ROOT)).await.swap_remove(member);
+        if root.is_ok_and(|root| root.pending.iter().any(|counts| *counts != [0; 3])) {
+            // If this fails, the next crawl tries again.
+            let _ = self.add_blame(member, ROOT, &[], 0, BrickSet::NONE).await;
+        }
     }
 
     async fn heal_indexed(&self, member: usize, index: Gfid, name: Vec<u8>, is_directory: bool) {
