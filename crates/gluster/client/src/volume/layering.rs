@@ -28,6 +28,8 @@ use crate::transport::Transport;
 
 /// The XATTROP operation that adds arrays of big-endian 64-bit numbers (`GF_XATTROP_ADD_ARRAY64`).
 const ADD_ARRAY64: u32 = 1;
+/// The XATTROP operation that replaces a value (`GF_XATTROP_GET_AND_SET`).
+const GET_AND_SET: u32 = 4;
 /// The xdata key that makes XATTROP return the file's mode, which reveals a migration (`DHT_MODE_IN_XDATA_KEY`).
 const WITH_MODE: &str = "dht-get-mode-in-xattr";
 
@@ -234,13 +236,7 @@ impl Volume {
             let change = async {
                 let found: LookupResult = self.lookup_file(at, gfid, fds).await?;
                 let new: [u64; N] = update(&found.requested)?;
-                let (mut after, is_exact): (Iatt, bool) =
-                    self.set_counters((at, &held), fds, found, (key, new)).await?;
-                if !is_exact && self.dispersal.is_some() {
-                    // A disperse set that has lost a brick since the lookup may have settled on another value.
-                    let found: LookupResult = Box::pin(self.lookup_file(at, gfid, fds)).await?;
-                    (after, _) = Box::pin(self.set_counters((at, &held), fds, found, (key, new))).await?;
-                }
+                let after: Iatt = self.set_counters((at, &held), fds, found, (key, new)).await?;
                 let Some(to) = self.migration_destination(inode, at, &after).await? else {
                     return Ok((new, Some(after)));
                 };
@@ -267,24 +263,27 @@ impl Volume {
         let change = async {
             self.set_counters((to, &held), None, self.lookup_file(to, gfid, None).await?, counters).await
         };
-        let done: Result<(Iatt, bool), Errno> = change.await;
+        let done: Result<Iatt, Errno> = change.await;
         self.subvolumes[to].unlock(held);
         done.map(drop)
     }
 
     /// Brings the counters from the values that were `found` under the metadata lock to `new`. Returns the
-    /// file's attributes, with its mode at that moment, and whether the result is `new`.
+    /// file's attributes, with its mode at that moment.
     async fn set_counters<const N: usize>(
         &self,
         (at, held): (usize, &HeldLocks<'_>),
         fds: Option<&Fds>,
         found: LookupResult,
         (key, new): (&str, [u64; N]),
-    ) -> Result<(Iatt, bool), Errno> {
+    ) -> Result<Iatt, Errno> {
         if found.readable.is_split_brain() {
             return Err(Errno::IO);
         }
+        // A disperse set may settle on another value than it has shown, so a difference could overshoot.
+        let flags: u32 = if self.dispersal.is_some() { GET_AND_SET } else { ADD_ARRAY64 };
         let difference = |old: Option<&[u8]>| -> Vec<u8> {
+            let old: Option<&[u8]> = old.filter(|_| flags == ADD_ARRAY64);
             let old = old.unwrap_or_default().as_chunks().0.iter().map(|word| u64::from_be_bytes(*word));
             let pairs = new.iter().zip(old.chain(std::iter::repeat(0)));
             pairs.flat_map(|(new, old)| new.wrapping_sub(old).to_be_bytes()).collect()
@@ -296,7 +295,7 @@ impl Volume {
             && found.requested.is_complete()
             && differences.iter().flat_map(|it| &it.1).all(|byte| *byte == 0)
         {
-            return Ok((found.attributes, true));
+            return Ok(found.attributes);
         }
         let (gfid, first): (Gfid, &(usize, Vec<u8>)) =
             (found.attributes.gfid, differences.first().ok_or(Errno::IO)?);
@@ -306,10 +305,8 @@ impl Volume {
             let values: Dict<'_> = Dict::from_iter([(key.as_bytes(), Value::Binary(difference.into()))]);
             let xdata: Dict<'_> = Dict::from_iter([(WITH_MODE.as_bytes(), Value::Int(1))]);
             match fds {
-                Some(fds) => {
-                    Request::FXattrOp(FXattrOp { gfid, fd: fds[member], flags: ADD_ARRAY64, values, xdata })
-                }
-                None => Request::XattrOp(XattrOp { gfid, flags: ADD_ARRAY64, values, xdata }),
+                Some(fds) => Request::FXattrOp(FXattrOp { gfid, fd: fds[member], flags, values, xdata }),
+                None => Request::XattrOp(XattrOp { gfid, flags, values, xdata }),
             }
         };
         let change = self.metadata_transaction(at, gfid, fds);
@@ -318,9 +315,7 @@ impl Volume {
         let answer = replies.into_best(found.readable.metadata)?;
         let reply: Reply<'_, Values<'_>> = answer.decode()?.0;
         let mode: u32 = reply.xdata.number(WITH_MODE).map_or(found.attributes.mode, |mode| mode as u32);
-        let is_exact: bool =
-            difference(reply.body.values.get(key).and_then(Value::as_bytes)).iter().all(|byte| *byte == 0);
-        Ok((Iatt { mode, ..found.attributes }, is_exact))
+        Ok(Iatt { mode, ..found.attributes })
     }
 
     /// Asks every brick for a file. Fails with ENOTCONN if a subvolume has no quorum.
