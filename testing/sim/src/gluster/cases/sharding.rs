@@ -261,3 +261,20 @@ fn a_shard_directory_that_was_created_twice_is_no_split_brain() {
          cut b2; on c0>b0 XattrOp internal: kill c0, power b1; c0 Write a w1; mend; c1 Write a w1",
     );
 }
+
+#[test]
+fn a_healed_unlink_leaves_no_parked_name_that_keeps_a_removed_file() {
+    check(
+        &sharded(1, Replication::Three),
+        "c0 Write a w2; c0 Link a b; cut b1; c0 Unlink a; mend; c2 heal b0; cut b0; c0 Write b t0; mend
+         cut b2; c0 Unlink b; mend; c2 heal b0",
+    );
+}
+
+#[test]
+fn a_dispersed_size_does_not_overshoot_when_the_bricks_settle_on_another() {
+    check(&sharded(1, Replication::Dispersed(2, 1)),
+        "on c0>b0 FXattrOp #1 fd 0 size 4: kill c0; c0 Write a t1
+         c1 Write a t1 &; until c1>b0 FInodeLk #1 v-shard &; until c1>b2 Lookup #1 &; until c1>b2 Lookup #1 &
+         wait 1 &; cut b2 &; on c1>b0 FXattrOp #1 fd 0 size 4: kill c1");
+}

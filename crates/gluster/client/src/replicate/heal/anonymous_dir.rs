@@ -6,6 +6,7 @@ use gluster_format::fop::{Link, Lookup, MkDir, Request};
 use gluster_format::{Gfid, ROOT, volfile};
 use uuid::Uuid;
 
+use super::names::holders;
 use super::{ANONYMOUS_INODE_DIR_PREFIX, BrickCopy, HealJob};
 use crate::Errno;
 use crate::inode::{DIRECTORY, Inode, kind};
@@ -80,16 +81,16 @@ impl Replicate {
     }
 
     /// Links a file into the anonymous inode directory before it loses a name, if other bricks may have the
-    /// file.
-    pub(super) async fn park(&self, job: &HealJob, sink: usize, file: &BrickCopy) -> Result<(), Errno> {
+    /// file. Returns whether it has parked a file that had several names.
+    pub(super) async fn park(&self, job: &HealJob, sink: usize, file: &BrickCopy) -> Result<bool, Errno> {
         let gfid = file.attributes.gfid;
         let Some(anonymous_dir) = self.self_heal.anonymous_dir.as_ref().filter(|_| gfid != Gfid::default())
         else {
-            return Ok(());
+            return Ok(false);
         };
         let lookups = self.lookup_copies(Loc::Inode(gfid)).await;
         if lookups.iter().filter(|seen| !matches!(seen, Err(Errno::NOENT | Errno::STALE))).count() < 2 {
-            return Ok(());
+            return Ok(false);
         }
         self.create_anonymous_dir(sink, anonymous_dir).await?;
         // Use link, not rename: the file may be parked already, and rename(2) does nothing for two names of
@@ -101,7 +102,7 @@ impl Replicate {
             ..Link::default()
         };
         match self.call_for_job(job, sink, Request::Link(request)).await {
-            Ok(_) | Err(Errno::EXIST) => Ok(()),
+            Ok(_) | Err(Errno::EXIST) => Ok(lookups[sink].as_ref().is_ok_and(|it| it.attributes.nlink > 1)),
             Err(errno) => Err(errno),
         }
     }
@@ -126,7 +127,7 @@ impl Replicate {
         let has_missed_link: bool =
             copies().any(|it| it.attributes.nlink > 1) && good().all(|(_, it)| it.attributes.nlink == 1);
         match good().next().filter(|_| has_missed_link) {
-            Some((brick, copy)) => Box::pin(self.park(&job, brick, copy)).await,
+            Some((brick, copy)) => Box::pin(self.park(&job, brick, copy)).await.map(drop),
             None => Ok(()),
         }
     }
@@ -136,6 +137,18 @@ impl Replicate {
     pub(super) async fn unpark(&self, sink: usize, file: &BrickCopy) {
         if let Some(anonymous_dir) = &self.self_heal.anonymous_dir {
             self.healer(sink).remove_internal_entry(anonymous_dir.gfid, &parked_name(file), false).await;
+        }
+    }
+
+    /// Unparks a file that has just lost one of several names on `sink`, if all bricks agree on another. The parked
+    /// name would otherwise keep the file after its removal.
+    pub(super) async fn unpark_if_named(&self, job: &HealJob, sink: usize, file: &BrickCopy) {
+        if let Some((parent, name)) = self.locate(sink, file.attributes.gfid).await
+            && !self.is_anonymous_dir(parent)
+            && !job.is_partial()
+            && holders(&self.lookup_copies(Loc::Name(parent, &name)).await, file) == job.members
+        {
+            self.unpark(sink, file).await;
         }
     }
 

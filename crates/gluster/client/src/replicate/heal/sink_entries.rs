@@ -48,14 +48,18 @@ impl Replicate {
             && old.kind() != DIRECTORY
             && new.kind() != DIRECTORY
         {
-            self.park(job, sink, old).await?;
+            let has_other_name: bool = self.park(job, sink, old).await?;
             self.create_anonymous_dir(sink, anonymous_dir).await?;
             let (_guard, staged) = (self.self_heal.link_locks.lock(new).await, parked_name(new));
             match self.create_entry(job, sink, source, (anonymous_dir.gfid, &staged), new).await {
                 Ok(()) | Err(Errno::EXIST) => {}
                 Err(errno) => return Err(errno),
             }
-            return self.rename_on(job, sink, (anonymous_dir.gfid, &staged), (job.gfid, name)).await;
+            self.rename_on(job, sink, (anonymous_dir.gfid, &staged), (job.gfid, name)).await?;
+            if has_other_name {
+                Box::pin(self.unpark_if_named(job, sink, old)).await;
+            }
+            return Ok(());
         }
         if let Some(old) = old {
             let _guard = self.self_heal.link_locks.lock(old).await;
@@ -88,10 +92,10 @@ impl Replicate {
         found: &BrickCopy,
     ) -> Result<(), Errno> {
         let (parent, gfid, is_directory) = (job.gfid, found.attributes.gfid, found.kind() == DIRECTORY);
-        if !is_directory {
-            self.park(job, sink, found).await?;
-        } else if let Some(anonymous_dir) =
-            self.self_heal.anonymous_dir.as_ref().filter(|_| gfid != Gfid::default())
+        let has_other_name: bool = !is_directory && self.park(job, sink, found).await?;
+        if is_directory
+            && let Some(anonymous_dir) =
+                self.self_heal.anonymous_dir.as_ref().filter(|_| gfid != Gfid::default())
         {
             self.create_anonymous_dir(sink, anonymous_dir).await?;
             let parked: Vec<u8> = parked_name(found);
@@ -118,7 +122,11 @@ impl Replicate {
         } else {
             Request::Unlink(Unlink { parent, name, ..Unlink::default() })
         };
-        self.call_for_job(job, sink, request).await.map(drop)
+        self.call_for_job(job, sink, request).await?;
+        if has_other_name {
+            Box::pin(self.unpark_if_named(job, sink, found)).await;
+        }
+        Ok(())
     }
 
     /// Prepares for creating an empty copy of an inode on a sink. Makes the bricks that have the inode blame
