@@ -20,10 +20,6 @@ struct Read(Piece);
 impl BlockOperation for Read {
     type Output = ReadBytes;
 
-    fn creates(&self) -> bool {
-        false
-    }
-
     async fn run(
         &self,
         volume: &Volume,
@@ -41,10 +37,6 @@ struct Seek {
 
 impl BlockOperation for Seek {
     type Output = u64;
-
-    fn creates(&self) -> bool {
-        false
-    }
 
     async fn run(&self, volume: &Volume, caller: &Caller<'_>, target: DataTarget<'_>) -> Result<u64, Errno> {
         volume.seek_data(caller, target, self.offset, self.finds_hole).await

@@ -312,8 +312,10 @@ impl Sharding {
 pub(super) trait BlockOperation {
     type Output;
 
-    /// Whether a missing shard is created.
-    fn creates(&self) -> bool;
+    /// The size lock, if a missing shard is created.
+    fn creation_lock(&self) -> Option<&FileLock<'_>> {
+        None
+    }
 
     /// Whether the block turned out to be unlinked. A brick can still have a removed shard open.
     fn shows_removal(_: &Self::Output) -> bool {
@@ -350,7 +352,7 @@ impl ShardedFile<'_> {
         for _ in 0..ATTEMPTS_MAX {
             let shard: Arc<Inode> = match self.cached_shard(index) {
                 Some(shard) => shard,
-                None => match Box::pin(self.resolve_shard(index, operation.creates())).await? {
+                None => match Box::pin(self.resolve_shard(index, operation.creation_lock())).await? {
                     Some(shard) => shard,
                     None => return Ok(None),
                 },
@@ -376,13 +378,17 @@ impl ShardedFile<'_> {
         (shard.resolved.0 > opened_at && shard.resolved.1 == epoch).then(|| Arc::clone(&shard.inode))
     }
 
-    async fn resolve_shard(&self, index: u64, creates: bool) -> Result<Option<Arc<Inode>>, Errno> {
+    async fn resolve_shard(
+        &self,
+        index: u64,
+        creation_lock: Option<&FileLock<'_>>,
+    ) -> Result<Option<Arc<Inode>>, Errno> {
         for _ in 0..ATTEMPTS_MAX {
             let resolved: (LogicalTime, u64) = (LogicalTime::now(), self.volume.transport().epoch());
-            let inode: Arc<Inode> = match self.lookup_shard(index).await? {
-                Some((inode, _)) => inode,
-                None if !creates => return Ok(None),
-                None => match self.create_shard(index).await? {
+            let inode: Arc<Inode> = match (self.lookup_shard(index).await?, creation_lock) {
+                (Some((inode, _)), _) => inode,
+                (None, None) => return Ok(None),
+                (None, Some(lock)) => match self.create_shard(index, lock).await? {
                     Some(inode) => inode,
                     None => continue,
                 },
@@ -410,7 +416,7 @@ impl ShardedFile<'_> {
     }
 
     /// Returns `None` if the caller has to look the shard up again.
-    async fn create_shard(&self, index: u64) -> Result<Option<Arc<Inode>>, Errno> {
+    async fn create_shard(&self, index: u64, lock: &FileLock<'_>) -> Result<Option<Arc<Inode>>, Errno> {
         // This also keeps a file that no longer exists from getting new shards.
         let base: Iatt = self.base().await?.inspection.attributes;
         if base.nlink == 0 {
@@ -420,6 +426,8 @@ impl ShardedFile<'_> {
         let mode: u32 = FILE | Volume::permissions(&base);
         let directory: Arc<Inode> = self.sharding.directory(SHARD_DIRECTORY, true).await?.ok_or(Errno::IO)?;
         let name: String = shard_name(self.inode.gfid, index);
+        // Without the lock a truncation could pass, and leave the shard beyond the end of the file.
+        self.volume.check_file_lock(lock)?;
         let made = self.volume.mknod(&Caller::default(), &directory, name.as_bytes(), 0, (mode, 0)).await;
         match self.sharding.check_directories(made) {
             Err(Errno::EXIST | Errno::NOENT | Errno::STALE) => Ok(None),

@@ -21,10 +21,6 @@ struct Measure;
 impl BlockOperation for Measure {
     type Output = u64;
 
-    fn creates(&self) -> bool {
-        false
-    }
-
     async fn run(&self, volume: &Volume, _: &Caller<'_>, target: DataTarget<'_>) -> Result<u64, Errno> {
         Ok(volume.inspect(target.0).await?.longest)
     }

@@ -46,8 +46,8 @@ impl<'a> BlockChange<'a> {
 impl BlockOperation for BlockChange<'_> {
     type Output = PrePost;
 
-    fn creates(&self) -> bool {
-        self.creates
+    fn creation_lock(&self) -> Option<&FileLock<'_>> {
+        self.lock.filter(|_| self.creates)
     }
 
     async fn run(

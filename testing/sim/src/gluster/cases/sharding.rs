@@ -278,3 +278,12 @@ fn a_dispersed_size_does_not_overshoot_when_the_bricks_settle_on_another() {
          c1 Write a t1 &; until c1>b0 FInodeLk #1 v-shard &; until c1>b2 Lookup #1 &; until c1>b2 Lookup #1 &
          wait 1 &; cut b2 &; on c1>b0 FXattrOp #1 fd 0 size 4: kill c1");
 }
+
+#[test]
+fn a_shard_is_not_created_after_the_size_lock_is_lost() {
+    check(
+        &sharded(1, Replication::Dispersed(2, 1)),
+        "c1 Write b w1; c0 Write a t2; c1 Write a w2 &; until c1>b0 Lookup internal/#3.2 &; stall c1 b2 &
+         cut b0 c1 &; cut b1 c1 &; mend &; c0 Write a t1 &; until c1>b1 MkNod &; wait 1 &; kill c1",
+    );
+}
