@@ -121,7 +121,7 @@ impl Replicate {
             Box::pin(self.heal_locked_names(held.members, &transaction.targets)).await;
             Box::pin(self.check_name_is_free(held, link.new_parent, &link.new_name)).await?;
         }
-        let marked = if held.members == self.all() {
+        let marked = if held.members.intersection(held.connected.still_connected()) == self.all() {
             None
         } else {
             Some(Box::pin(self.pre_op(held, transaction)).await?)
@@ -132,6 +132,10 @@ impl Replicate {
             Box::pin(self.heal_locked_names(held.members, &transaction.targets)).await;
         }
         let bricks = marked.map_or(held.members, |verdict| verdict.replied);
+        // A change that cannot reach a quorum would only make the bricks differ.
+        if !self.has_quorum(bricks.intersection(held.connected.still_connected())) {
+            return Err(Errno::NOTCONN);
+        }
         let mut replies = self.call_on(&held.connected, bricks, caller, &[], &request).await;
         // On a stale brick the name may refer to a different inode, so check which inode each brick acted on.
         let names_inode = transaction.creates.is_some() || matches!(request(0), Request::Rename(_));
