@@ -179,6 +179,8 @@ impl Replicate {
         };
         let is_unmarked = !job.is_partial() && !sources.intersection(self.data_bricks()).is_empty();
         copies.retain(|(replica, copy)| sources.contains(*replica) && !(is_unmarked && is_hollow(copy)));
+        // Among unacknowledged names the first prevails. An application has used a file that has contents.
+        copies.sort_by_key(|(_, copy)| copy.attributes.size == 0);
         Ok(copies)
     }
 
