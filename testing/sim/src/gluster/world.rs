@@ -62,6 +62,9 @@ pub enum Event {
     Boot {
         brick: usize,
     },
+    ClearLandfill {
+        brick: usize,
+    },
     Restart {
         client: usize,
     },
@@ -96,6 +99,8 @@ pub struct Connection {
 
 pub const TO_BRICK: usize = 0;
 pub const TO_CLIENT: usize = 1;
+/// How often a brick process empties its landfill.
+const LANDFILL_INTERVAL: u64 = 5 * super::S;
 
 #[derive(Default)]
 pub struct Server {
@@ -287,6 +292,11 @@ impl World {
             }
             Event::Connect { client, brick } => self.connect(client, brick),
             Event::Boot { brick } => self.boot(brick),
+            Event::ClearLandfill { brick } => {
+                if let Some(served) = &self.servers[brick].brick {
+                    served.clear_landfill().expect("a working disk");
+                }
+            }
             Event::Restart { client } => {
                 self.links[client].is_alive = true;
                 self.effects.push((client, Effect::Restarted));
@@ -306,10 +316,12 @@ impl World {
         let Server { disk, brick: Some(served) } = &self.servers[*brick] else { return };
         let before = disk.changes();
         let call = Call { caller: &message.caller, client: peer };
+        let mut fills_landfill: bool = false;
         let (answer, broken) = match message.procedure {
             Some(procedure) => {
                 let mut from = Reader::new(&message.arguments);
                 let request = Request::read(procedure, &mut from).expect("as written");
+                fills_landfill = matches!(&request, Request::RmDir(removal) if removal.flags != 0);
                 (served.serve(&call, message.xid, &request, from.rest()), None)
             }
             None => served.serve_compound(&call, message.xid, &message.arguments),
@@ -328,6 +340,13 @@ impl World {
         }
         if let Some(mut trigger) = self.fault_trigger.take() {
             self.fault_trigger = (!trigger(self, &line(), brick, changes.clone())).then_some(trigger);
+        }
+        // A script has no background work.
+        if fills_landfill && self.shape.steps > 0 {
+            self.schedule_in(
+                LANDFILL_INTERVAL - self.now % LANDFILL_INTERVAL,
+                Event::ClearLandfill { brick },
+            );
         }
         self.maybe_inject_fault(connection, changes);
         self.notify(answer.upcalls);
