@@ -31,13 +31,19 @@ impl Health {
             Self { fragments, sources: [BrickSet::NONE; 2], version: [0; 2], size: 0, unbacked: 0..0 };
         for counter in [DATA, METADATA] {
             (health.version[counter], health.sources[counter]) = health
-                .agree_on_version(counter, data_bricks)
+                .agree_on_version(counter, data_bricks, BrickSet::first(health.fragments.len()))
                 .or_else(|| health.latest_versions(counter, data_bricks))
                 .unwrap_or_default();
         }
         if health.is_file() {
             (health.size, health.sources[DATA], health.unbacked) =
                 health.agree_on_size(data_bricks).unwrap_or_default();
+        }
+        // A power cut can undo the first steps of the two counters on different bricks.
+        if health.good().len() < data_bricks
+            && let Some(agreed) = health.agree_on_version(METADATA, data_bricks, health.sources[DATA])
+        {
+            (health.version[METADATA], health.sources[METADATA]) = agreed;
         }
         health
     }
@@ -52,7 +58,13 @@ impl Health {
         all.filter(|(_, fragment)| is_selected(fragment)).map(|(brick, _)| brick).collect()
     }
 
-    fn agree_on_version(&self, counter: usize, data_bricks: usize) -> Option<(u64, BrickSet)> {
+    /// The current version and its bricks, if enough of them to decode are `among` the given ones.
+    fn agree_on_version(
+        &self,
+        counter: usize,
+        data_bricks: usize,
+        among: BrickSet,
+    ) -> Option<(u64, BrickSet)> {
         let bricks: usize = self.fragments.len();
         let candidates: BrickSet =
             self.select(|it| it.damage.is_none() && it.version[counter] & HEALING == 0);
@@ -75,7 +87,7 @@ impl Health {
             (origins.len() == 1).then(|| (stepped, group.union(behind)))
         };
         let mut choices = versions.iter().copied().chain(versions.iter().filter_map(complete_step));
-        choices.find(|(_, group)| group.len() >= data_bricks)
+        choices.find(|(_, group)| group.intersection(among).len() >= data_bricks)
     }
 
     /// The highest version, and enough bricks with the highest ones. Entries and attributes are healed by majority,
