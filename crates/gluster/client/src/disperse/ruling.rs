@@ -56,6 +56,7 @@ impl DisperseSet {
         // A rename's target that has enough fragments only with those of stale bricks.
         let mut half_replaced: Option<&Iatt> = None;
         let (mut undone, mut completed): (Option<Ruling>, Option<Ruling>) = (None, None);
+        let mut needs_unreachable: bool = false;
         for (gfid, holders) in groups(named().map(|(brick, it)| (brick, it.gfid))) {
             let witness = named()
                 .filter(|(brick, _)| holders.contains(*brick))
@@ -78,6 +79,8 @@ impl DisperseSet {
             }
             if inode.named().len() < self.data_bricks() {
                 has_victim |= has_good_holder;
+                needs_unreachable |=
+                    has_good_holder && inode.named().union(inode.unreachable()).len() >= self.data_bricks();
                 continue;
             }
             if has_good_holder && is_on_all_good && !inode.absent().intersection(good).is_empty() {
@@ -127,6 +130,10 @@ impl DisperseSet {
         has_victim |= ruling.remnant.is_some() || half_replaced.is_some();
         ruling.winner =
             ruling.winner.or_else(|| replacement.or(half_replaced).filter(|_| has_victim).cloned());
+        // No good brick has seen the name unused, so one of its inodes may be whole with the unreachable bricks.
+        if ruling.winner.is_none() && is_on_all_good && needs_unreachable {
+            return Err(Errno::NOTCONN);
+        }
         Ok(ruling)
     }
 

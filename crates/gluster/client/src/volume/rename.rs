@@ -276,7 +276,10 @@ impl Volume {
         (old, new): (&HashedEntry<'_>, &HashedEntry<'_>),
         expected: Expected,
     ) -> Result<(), Errno> {
-        self.confirm_entry(caller, old, Some(source)).await?;
+        // The flush before a dispersed rename must cover the file that is renamed.
+        if self.is_distributed() || self.dispersal.is_some() && target.is_some() {
+            self.confirm_name(caller, old, Some(source)).await?;
+        }
         if self.confirms_names(expected) {
             self.confirm_name(caller, new, target).await?;
         }

@@ -333,3 +333,20 @@ fn a_healers_own_lock_does_not_hide_an_abandoned_dirty_mark() {
         "c0 Mkdir d; c0 Write d/a w1 s; cut b2; c1 Link d/a b; on Unlink: kill c0; c0 Unlink b",
     );
 }
+
+#[test]
+fn a_file_stays_usable_when_bricks_lose_different_first_steps() {
+    check(
+        &dispersed(2, 1),
+        "c0 Write a; sync; c0 Chmod a; wait 1500; c0 Write a w0; wait 1500; power b0; power b1; c1 Chmod a !",
+    );
+}
+
+#[test]
+fn a_rename_whose_source_is_replaced_meanwhile_does_not_lose_its_target() {
+    check(&Shape { locks_eagerly: false, ..dispersed(2, 1) },
+        "c0 Mkdir d; c0 Write d/a w0 s; c0 Write b; sync; c0 Rename b d/a &
+         until c0>b0 InodeLk #2 dht.file.migrate &; stall c0 b0 &; c1 Unlink b &
+         until c0>b2 EntryLk #1 dht.entry.sync &; stall c0 b2 &; wait 20 &; c1 Write b w0; power b1; cut b0; c1 Stat d/a",
+    );
+}
