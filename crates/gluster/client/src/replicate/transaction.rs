@@ -43,6 +43,14 @@ pub(crate) struct Transaction<'a> {
 }
 
 impl Transaction<'_> {
+    /// The directory whose entries are all locked, because it is removed or replaced.
+    fn removed_directory(&self) -> Option<Gfid> {
+        self.locks.iter().find_map(|lock| match lock {
+            Lock::Entry { directory, name: [], .. } => Some(*directory),
+            _ => None,
+        })
+    }
+
     /// The counts that a thin arbiter gets against a brick that has missed this: for a new file, the file's own.
     const fn missed_kinds(&self) -> &[TransactionType] {
         match self.creates {
@@ -120,6 +128,12 @@ impl Replicate {
         {
             Box::pin(self.heal_locked_names(held.members, &transaction.targets)).await;
             Box::pin(self.check_name_is_free(held, link.new_parent, &link.new_name)).await?;
+        }
+        // A stale brick alone would carry out the rename, and could later vouch for the absence of the old name.
+        if let Some(target) = transaction.removed_directory()
+            && matches!(request(0), Request::Rename(_))
+        {
+            Box::pin(self.check_sources_are_empty(target)).await?;
         }
         let marked = if held.members.intersection(held.connected.still_connected()) == self.all() {
             None

@@ -334,3 +334,12 @@ fn a_blamed_root_is_healed_although_it_is_in_no_index() {
         "cut b2; c0 Write a; c0 Unlink a; wait 2000; unindex b0; unindex b1",
     );
 }
+
+#[test]
+fn a_directory_that_is_empty_only_on_a_stale_brick_is_not_replaced_there() {
+    check(
+        &volume(1, Three),
+        "c0 Mkdir e; c0 Write e/a w0 s; c0 Mkdir d; cut b1; c0 Write b; mend; cut b0 c0
+         c1 Rename e d &; until c1>b0 EntryLk #0 dht.entry.sync &; stall c1 b0 &; c0 Write d/a; mend; cut b2; c1 Mkdir e",
+    );
+}

@@ -11,7 +11,8 @@ use super::direction::Direction;
 use super::{BrickCopy, HealJob, HealOutcome, blamed};
 use crate::Errno;
 use crate::brick_set::BrickSet;
-use crate::replicate::{Lock, Replicate, TransactionType};
+use crate::healer_client::DirectoryReader;
+use crate::replicate::{Loc, Lock, Replicate, TransactionType};
 
 /// The XATTROP xdata key that makes a brick purge the directory's granular index once its changelog is zero.
 const PURGE_INDEX_KEY: &str = "glusterfs.xattrop-purge-index";
@@ -35,6 +36,25 @@ impl Replicate {
         let Direction { sources, rivals, .. } = self.direction_of(job, copies, TransactionType::Entry);
         let sources: BrickSet = if sources.is_empty() { job.members } else { sources.union(rivals) };
         if job.is_partial() && sources == job.members { Err(Errno::NOTCONN) } else { Ok(sources) }
+    }
+
+    /// Fails with ENOTEMPTY if a locked directory has stale copies, and entries in a good one.
+    pub(in crate::replicate) async fn check_sources_are_empty(&self, directory: Gfid) -> Result<(), Errno> {
+        let copies: Vec<Result<BrickCopy, Errno>> = self.lookup_copies(Loc::Inode(directory)).await;
+        let is_blamed =
+            |brick: usize| copies.iter().flatten().any(|it| it.blames(brick, TransactionType::Entry));
+        if !self.all().iter().any(is_blamed) {
+            return Ok(());
+        }
+        for source in self.all().iter().filter(|brick| copies[*brick].is_ok() && !is_blamed(*brick)) {
+            let mut list: DirectoryReader = self.healer(source).open_directory(directory).await?;
+            while let Some(names) = list.next_names().await? {
+                if !names.is_empty() {
+                    return Err(Errno::NOTEMPTY);
+                }
+            }
+        }
+        Ok(())
     }
 
     async fn heal_entries_locked(&self, job: &HealJob) -> Result<HealOutcome, Errno> {
