@@ -273,10 +273,12 @@ fn a_healed_unlink_leaves_no_parked_name_that_keeps_a_removed_file() {
 
 #[test]
 fn a_dispersed_size_does_not_overshoot_when_the_bricks_settle_on_another() {
-    check(&sharded(1, Replication::Dispersed(2, 1)),
+    check(
+        &sharded(1, Replication::Dispersed(2, 1)),
         "on c0>b0 FXattrOp #1 fd 0 size 4: kill c0; c0 Write a t1
          c1 Write a t1 &; until c1>b0 FInodeLk #1 v-shard &; until c1>b2 Lookup #1 &; until c1>b2 Lookup #1 &
-         wait 1 &; cut b2 &; on c1>b0 FXattrOp #1 fd 0 size 4: kill c1");
+         wait 1 &; cut b2 &; on c1>b0 FXattrOp #1 fd 0 size 4: kill c1",
+    );
 }
 
 #[test]
