@@ -218,7 +218,8 @@ impl Volume {
     /// Updates the requested xattr `key`, an array of 64-bit counters, in a metadata transaction. `update`
     /// computes the new counters from what the replicas have. Each replica is sent the difference to its own
     /// value, so replicas that differed agree afterwards, and an upstream client's concurrent XATTROP on a
-    /// single brick, which takes no lock, is not lost. `seen` is a recent inspection of the file.
+    /// single brick, which takes no lock, is not lost. A disperse set is sent the new value instead.
+    /// `seen` is a recent inspection of the file.
     pub(crate) async fn update_counters<const N: usize>(
         &self,
         (inode, seen): (&Inode, &Inspection),
