@@ -178,9 +178,7 @@ impl DisperseSet {
             && all.iter().all(|brick| extent.new[brick] == extent.new[all.iter().next().unwrap_or_default()]);
         match witnesses {
             Some((bricks, _)) if !is_discard => {
-                let chosen: Vec<(usize, &[u8])> =
-                    fragments.iter().copied().filter(|(it, _)| bricks.contains(*it)).collect();
-                verdict.torn = stripes::decode(self.code(), &chosen, false, &mut verdict.data).torn;
+                verdict.torn = stripes::decode_from(self.code(), fragments, bricks, &mut verdict.data);
             }
             _ => {
                 verdict.data.resize(length * self.data_bricks(), 0);

@@ -69,6 +69,31 @@ pub fn decode(code: &Code, fragments: &Fragments<'_>, is_clean: bool, data: &mut
     Findings { torn: runs(torn), ..findings }
 }
 
+/// Decodes the fragments of `witnesses` into the empty `data`, and returns the torn stripes.
+///
+/// After a power cut, witnesses may differ in an earlier write. Such a stripe is still whole if a spare chunk among
+/// all `fragments` confirms it.
+pub fn decode_from(
+    code: &Code,
+    fragments: &Fragments<'_>,
+    witnesses: BrickSet,
+    data: &mut Vec<u8>,
+) -> Vec<Range<u64>> {
+    let chosen: Vec<(usize, &[u8])> =
+        fragments.iter().copied().filter(|(it, _)| witnesses.contains(*it)).collect();
+    let disputed: Vec<Range<u64>> = decode(code, &chosen, false, data).torn;
+    runs(disputed.into_iter().flatten().filter(|stripe| {
+        let (at, mut decoded): (usize, Vec<u8>) = (*stripe as usize, Vec::new());
+        let chunks: Vec<(usize, &[u8])> = fragments
+            .iter()
+            .map(|(brick, bytes)| (*brick, &bytes[at * CHUNK_BYTES..][..CHUNK_BYTES]))
+            .collect();
+        let is_torn: bool = !decode(code, &chunks, false, &mut decoded).torn.is_empty();
+        data[at * code.stripe_bytes()..][..code.stripe_bytes()].copy_from_slice(&decoded);
+        is_torn
+    }))
+}
+
 /// Merges ascending stripe numbers into ranges.
 pub fn runs(stripes: impl IntoIterator<Item = u64>) -> Vec<Range<u64>> {
     let mut runs: Vec<Range<u64>> = Vec::new();
@@ -122,5 +147,18 @@ mod tests {
         assert_eq!(spoil((3, 1), &[1], 0, false), torn());
         assert_eq!(spoil((11, 3), &[0, 4], 0, false), outvoted(&[0, 4]));
         assert_eq!(spoil((6, 2), &[0, 4], 0, true), outvoted(&[0, 4]));
+    }
+
+    #[test]
+    fn another_brick_settles_a_dispute_among_the_witnesses() {
+        let code = Code::new(5, 2, gluster_erasure::Instructions::BASELINE).unwrap();
+        let written = vec![7; 2 * code.stripe_bytes()];
+        let mut stored = code.encode(&written, &[0, 1, 2, 3, 4]);
+        stored[2].fill(1);
+        stored[4][CHUNK_BYTES] ^= 1;
+        let fragments: Vec<_> = stored.iter().map(Vec::as_slice).enumerate().collect();
+        let mut data = Vec::new();
+        assert_eq!(decode_from(&code, &fragments, BrickSet::first(4), &mut data), runs([1]));
+        assert_eq!(data[..code.stripe_bytes()], written[..code.stripe_bytes()]);
     }
 }
