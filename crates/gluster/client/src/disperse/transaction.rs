@@ -328,9 +328,10 @@ impl DisperseSet {
             let version = (new != old).then(|| (VERSION.as_bytes(), counters(&steps)));
             Dict::from_iter([(DIRTY.as_bytes(), counters(&dirty))].into_iter().chain(version))
         };
-        // If a power cut undid the step, the stale bricks would look as good as these.
-        let needs_flush: bool =
-            new != old && (members != self.all() || (0..2).any(|at| old[at] != 0 && old[at] != new[at]));
+        // If a power cut undid the step, the stale bricks would look as good as these. Only a first step that
+        // names all bricks can be inferred, and a brick that is being healed is not named.
+        let needs_flush: bool = new != old
+            && (transaction.good() != self.all() || (0..2).any(|at| old[at] != 0 && old[at] != new[at]));
         let xdata: Dict<'_> = if needs_flush { flushed() } else { Dict::ABSENT };
 
         self.send_own(transaction, members, |target, number| {
