@@ -137,7 +137,9 @@ impl Volume {
         self.subvolumes.iter().for_each(|subvolume| subvolume.forget_attributes(&gfid));
         let found = self.lookup_on_all(caller, Loc::Inode(gfid)).await;
         let mut done = self.merge_directory_lookups(&found, gfid);
+        // The range of an unreachable subvolume is no hole.
         if let Ok((layout, _)) = &mut done
+            && is_complete(&found)
             && !layout.is_complete()
         {
             match Box::pin(self.replace_layout(gfid, layout)).await {
