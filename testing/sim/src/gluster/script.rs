@@ -212,7 +212,7 @@ impl Mount {
     async fn run_actions(&self, step: &str) {
         for action in words(step)[1..].split(|word| *word == "+") {
             if let Err(errno) = self.run_step(action).await {
-                assert!(!step.ends_with('!'), "{step} fails with {errno:?}");
+                assert!(!step.contains('!'), "{step} fails with {errno:?}");
                 self.check_error_has_cause(errno);
             }
         }

@@ -131,8 +131,15 @@ impl DisperseSet {
             (contents.has_loose_tail, contents.has_long_fragment) = (true, has_fewer_stripes);
             (contents.needs_flush, contents.tail) = (true, None);
         }
-        self.store_journal(transaction).await?;
-        self.trim(transaction).await
+        let clean_up = async {
+            self.store_journal(transaction).await?;
+            self.trim(transaction).await
+        };
+        match clean_up.await {
+            // The new size was visible before another client removed the file.
+            Err(Errno::NOENT | Errno::STALE) => Ok(()),
+            done => done,
+        }
     }
 
     pub(super) async fn fallocate(

@@ -350,3 +350,12 @@ fn a_rename_whose_source_is_replaced_meanwhile_does_not_lose_its_target() {
          until c0>b2 EntryLk #1 dht.entry.sync &; stall c0 b2 &; wait 20 &; c1 Write b w0; power b1; cut b0; c1 Stat d/a",
     );
 }
+
+#[test]
+fn a_truncation_that_is_visible_succeeds_although_the_file_is_removed() {
+    check(
+        &dispersed(2, 1),
+        "c0 Write a w2; c0 Unlink a &; until c0>b0 Lookup #0/a &; stall c0 b0 &; wait 100 &
+         c1 Truncate a !&; until c1>b0 XattrOp #1 size &; stall c1 b0 &; stall c1 b1 &; stall c1 b2",
+    );
+}
