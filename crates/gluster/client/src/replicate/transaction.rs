@@ -160,8 +160,10 @@ impl Replicate {
             {
                 return Err(LAYOUTS_DIFFER);
             }
-            // With the bricks whose replies were lost, the name may have been created in spite of one brick's EEXIST.
-            if concluded == Err(Errno::EXIST)
+            // With the bricks whose replies were lost, the name may have been created in spite of one brick's
+            // refusal. After EIO, DHT would create it on another subvolume too.
+            if (concluded == Err(Errno::EXIST)
+                || concluded == Err(Errno::IO) && transaction.creates.is_some())
                 && self.has_quorum(replies.succeeded().union(replies.unreachable().intersection(bricks)))
             {
                 return Err(Errno::NOTCONN);
