@@ -160,6 +160,7 @@ impl Volume {
                     let member = found.readable.data.iter().next().unwrap_or_default();
                     return Ok(Some(copy.subvolume().locate(member, copy.gfid).await.ok_or(Errno::AGAIN)?));
                 }
+                Box::pin(copy.subvolume().park_subdirectories(copy.gfid)).await?;
                 let mut xdata = gfid_xdata(model.gfid);
                 let part =
                     HashRange { commit: layout.commit().unwrap_or(UNCOMMITTED), ..HashRange::default() };

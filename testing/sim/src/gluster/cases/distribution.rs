@@ -258,3 +258,11 @@ fn a_link_in_one_bricks_landfill_does_not_prevent_a_migration() {
         "c0 Mkdir d; c1 Write d/b w0; sync; remount; cut b3; c0 Rename d/b a; c0 Rmdir d",
     );
 }
+
+#[test]
+fn a_subdirectory_is_healed_after_its_parked_parent_is_created_again() {
+    check(
+        &volume(2, Replication::Three),
+        "c0 Mkdir e; c0 Mkdir e/d; cut b4; c0 RenameDirectory e/d d; on RmDir: kill c0; c0 Rmdir e; mend; c1 Stat e",
+    );
+}

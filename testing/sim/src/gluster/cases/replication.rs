@@ -343,3 +343,12 @@ fn a_directory_that_is_empty_only_on_a_stale_brick_is_not_replaced_there() {
          c1 Rename e d &; until c1>b0 EntryLk #0 dht.entry.sync &; stall c1 b0 &; c0 Write d/a; mend; cut b2; c1 Mkdir e",
     );
 }
+
+#[test]
+fn a_link_left_by_a_missed_rename_does_not_bring_back_a_removed_file() {
+    check(
+        &volume(1, Three),
+        "c0 Mkdir d; c0 Write d/c w0; cut b2; c0 Write d/c w1 s; c0 Write d/a; mend
+         cut b1; c0 Rename d/c c; mend; c0 Stat c; cut b0; c0 Unlink c",
+    );
+}

@@ -6,7 +6,7 @@ use gluster_format::fop::{Link, Lookup, MkDir, Request};
 use gluster_format::{Gfid, ROOT, volfile};
 use uuid::Uuid;
 
-use super::names::holders;
+use super::names::{holders, with_gfid};
 use super::{ANONYMOUS_INODE_DIR_PREFIX, BrickCopy, HealJob};
 use crate::Errno;
 use crate::inode::{DIRECTORY, Inode, kind};
@@ -107,6 +107,35 @@ impl Replicate {
         }
     }
 
+    /// Prepares for creating the directory `gfid` again. The new copy takes over the gfid handle of a parked one,
+    /// through which the handles of its subdirectories lead, so those are parked by themselves.
+    pub async fn park_subdirectories(&self, gfid: Gfid) -> Result<(), Errno> {
+        let (Some(anonymous_dir), Ok(job)) = (&self.self_heal.anonymous_dir, self.start_heal_job(gfid))
+        else {
+            return Ok(());
+        };
+        let name: String = Uuid::from_bytes(gfid).to_string();
+        let parked: Vec<Result<BrickCopy, Errno>> =
+            self.lookup_copies(Loc::Name(anonymous_dir.gfid, name.as_bytes())).await;
+        for brick in job.members.iter().filter(|brick| parked[*brick].is_ok()) {
+            let Ok(mut list) = self.healer(brick).open_directory(gfid).await else { continue };
+            while let Ok(Some(names)) = list.next_names().await {
+                for name in names {
+                    if let Some(child) = with_gfid(&self.lookup_copies(Loc::Name(gfid, &name)).await[brick])
+                        && child.kind() == DIRECTORY
+                        && self
+                            .rename_on(&job, brick, (gfid, &name), (anonymous_dir.gfid, &parked_name(child)))
+                            .await
+                            == Err(Errno::NOTCONN)
+                    {
+                        return Err(Errno::NOTCONN);
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Prepares the removal of one of a file's names. If the bricks with good data have missed a hard link, they would
     /// lose the file and leave that link with stale copies, so one of them parks it.
     pub async fn keep_good_copy(&self, file: &Inode) -> Result<(), Errno> {
@@ -116,6 +145,7 @@ impl Replicate {
         let Ok(job) = self.start_heal_job(file.gfid) else { return Ok(()) };
         let lookups: Vec<Result<BrickCopy, Errno>> =
             Box::pin(self.lookup_copies(Loc::Inode(file.gfid))).await;
+        Box::pin(self.record_last_links(file.gfid, &lookups)).await;
         let copies = || lookups.iter().flatten();
         let good = || {
             let unblamed = self
