@@ -135,7 +135,8 @@ impl Transaction<'_> {
             let Undo::Block(addr, before) = undo else { continue };
             let now = self.core.cache.peek(*addr).and_then(|buffer| buffer.glock);
             let glock = now.or(before.as_ref().and_then(|buffer| buffer.glock));
-            let glock = glock.expect("a modified block has a glock");
+            // A block that is freed without having been used has none. Its inode is modified too.
+            let Some(glock) = glock else { continue };
             if !glocks.is_usable(glock, LockMode::Exclusive) {
                 missing.push((glock, LockMode::Exclusive));
             }
