@@ -206,6 +206,8 @@ impl Log {
         for addr in &revokes {
             // The block may be reallocated once this commit is durable, so a checkpoint must not write it.
             self.pending.remove(addr);
+            // A second revoke would also cancel a new copy in its own transaction.
+            self.logged_at.remove(addr);
         }
         // The flush lock keeps a checkpoint from starting before this commit is durable.
         for (addr, block) in metadata.iter().chain(&data) {

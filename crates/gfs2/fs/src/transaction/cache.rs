@@ -27,7 +27,8 @@ pub(super) struct Buffer {
     pub(super) data: Block,
     pub(super) state: BufferState,
     /// For a modified bitmap block, its last committed contents. Blocks freed since then must not be
-    /// reallocated, because after a crash they would still belong to their previous inode.
+    /// reallocated, because after a crash they would still belong to their previous inode. During a commit, the
+    /// blocks that it allocates are marked too.
     pub(super) committed: Option<Block>,
     /// The ID of the latest attempt at a file system operation that saved this buffer in its undo log, from
     /// which the buffer is restored if that attempt is rolled back.

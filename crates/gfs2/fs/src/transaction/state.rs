@@ -195,6 +195,10 @@ impl Core {
         Some(log.begin_commit(&self.geometry, |addr| {
             let buffer = cache.get(addr).expect("dirty blocks are not evicted");
             buffer.state = BufferState::Clean;
+            if let Some(committed) = &mut buffer.committed {
+                // Until this commit is durable, a crash may leave either bitmap.
+                *committed = committed.iter().zip(&*buffer.data).map(|(old, new)| old | new).collect();
+            }
             buffer.data.clone()
         }))
     }

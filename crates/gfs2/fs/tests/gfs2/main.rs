@@ -1,5 +1,6 @@
 //! Tests of the file system on in-memory disks and on images made by the kernel's GFS2.
 
+mod block_reuse;
 mod crash;
 mod disk;
 mod grow;
