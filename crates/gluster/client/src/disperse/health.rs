@@ -236,6 +236,13 @@ impl Health {
         self.sources[DATA].intersection(self.sources[METADATA])
     }
 
+    /// The bricks with the current data version that are not good, for example because a power cut has shortened
+    /// their fragments, but that have a chunk of `stripe`.
+    pub fn spare_witnesses(&self, stripe: u64) -> BrickSet {
+        let has_chunk = |it: &Fragment| it.attributes.size / CHUNK_BYTES as u64 > stripe;
+        self.select(|it| it.version[DATA] == self.version[DATA] && has_chunk(it)).difference(self.good())
+    }
+
     /// The bricks whose fragments a healer is rebuilding.
     pub fn healing(&self) -> BrickSet {
         self.select(|it| it.version[DATA] & HEALING != 0)

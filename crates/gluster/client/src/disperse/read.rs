@@ -101,9 +101,18 @@ impl DisperseSet {
             if untried.is_empty() || fetched.require(self.data_bricks() + 1).is_ok() {
                 fetched.require(self.data_bricks())?;
                 data.truncate(start);
-                let findings: Findings =
+                let mut findings: Findings =
                     stripes::decode(self.code(), &fetched.fragments(), transaction.found().is_clean(), data);
                 if untried.is_empty() || findings == Findings::default() {
+                    if !findings.torn.is_empty() {
+                        Box::pin(self.ask_spare_witnesses(
+                            transaction,
+                            stripes.start,
+                            &mut findings,
+                            &mut data[start..],
+                        ))
+                        .await;
+                    }
                     let mut replies: Vec<(usize, ReadReply<'_>)> = fetched.answers.decoded();
                     return Ok((replies.swap_remove(0).1.attributes, findings));
                 }

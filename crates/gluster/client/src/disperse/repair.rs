@@ -160,6 +160,46 @@ impl DisperseSet {
         (bricks.difference(failed), writes.iter().map(|(_, _, bytes)| bytes.len() as u64).sum())
     }
 
+    /// Decodes the torn stripes of `data`, which starts at stripe `first`, again with the chunks of bricks that are
+    /// not good but current. Updates `data` and `findings` for each stripe that a spare chunk then confirms.
+    pub(super) async fn ask_spare_witnesses(
+        &self,
+        transaction: &Transaction,
+        first: u64,
+        findings: &mut Findings,
+        data: &mut [u8],
+    ) {
+        let mut torn: Vec<u64> = Vec::new();
+        for at in findings.torn.clone().into_iter().flatten() {
+            match self.decode_with_spare_witnesses(transaction, first + at).await {
+                Some((bytes, wrong)) => {
+                    data[at as usize * bytes.len()..][..bytes.len()].copy_from_slice(&bytes);
+                    findings.wrong = findings.wrong.union(wrong);
+                }
+                None => torn.push(at),
+            }
+        }
+        findings.torn = stripes::runs(torn);
+    }
+
+    /// The data of `stripe`, and the good bricks whose chunks are outvoted.
+    async fn decode_with_spare_witnesses(
+        &self,
+        transaction: &Transaction,
+        stripe: u64,
+    ) -> Option<(Vec<u8>, BrickSet)> {
+        let (good, spare): (BrickSet, BrickSet) =
+            (transaction.good(), transaction.found().spare_witnesses(stripe));
+        if spare.is_empty() {
+            return None;
+        }
+        let fetched: Fetched = self.fetch_own(transaction, good.union(spare), &(stripe..stripe + 1)).await;
+        fetched.require(good.union(spare).len().max(self.data_bricks() + 1)).ok()?;
+        let mut data: Vec<u8> = Vec::new();
+        let findings: Findings = stripes::decode(self.code(), &fetched.fragments(), false, &mut data);
+        findings.torn.is_empty().then(|| (data, findings.wrong.intersection(good)))
+    }
+
     /// Adds the torn stripes of a verdict to the transaction's journal, and logs the new ones.
     pub(super) async fn record_torn(&self, transaction: &Transaction, verdict: &Verdict) {
         let torn: Vec<Range<u64>> = verdict.torn_stripes().collect();
@@ -189,8 +229,10 @@ impl DisperseSet {
         let fetched: Fetched = self.fetch_own(transaction, good, &stripes).await;
         let read: BrickSet = fetched.require(self.data_bricks())?;
         let (fragments, mut data): (Vec<(usize, &[u8])>, Vec<u8>) = (fetched.fragments(), Vec::new());
-        let Findings { wrong, mut torn } =
+        let mut findings: Findings =
             stripes::decode(self.code(), &fragments, transaction.found().is_clean(), &mut data);
+        Box::pin(self.ask_spare_witnesses(transaction, stripes.start, &mut findings, &mut data)).await;
+        let Findings { wrong, mut torn } = findings;
         let known: Vec<Range<u64>> = transaction.contents().journal.torn_within(&stripes);
         if read.len() == self.data_bricks() {
             // Without a spare fragment, any stripe seems to be whole.
