@@ -352,3 +352,37 @@ fn a_link_left_by_a_missed_rename_does_not_bring_back_a_removed_file() {
          cut b1; c0 Rename d/c c; mend; c0 Stat c; cut b0; c0 Unlink c",
     );
 }
+
+#[test]
+fn a_file_that_a_healer_has_parked_on_the_third_brick_keeps_a_name() {
+    check(
+        &volume(1, Three),
+        "c0 Mkdir e; c0 Write b w0 s; cut b0; on c0>b2 XattrOp #0 dirty [0, 0, -1]: cut b2; c0 Rename b e/b; mend
+         cut b2; c1 Write e/a; mend; cut b1; c0 Write e/b",
+    );
+}
+
+#[test]
+fn reusing_the_old_name_of_an_interrupted_rename_completes_it() {
+    check(
+        &volume(1, Three),
+        "c0 Mkdir e; c0 Write e/b w0 s; c0 Mkdir d; cut b0; c0 Write a; mend
+         on Rename: kill c0; c0 Rename e d; cut b2; c1 Mkdir e",
+    );
+}
+
+#[test]
+fn a_file_that_its_unlink_has_parked_stays_removed() {
+    check(
+        &volume(1, Arbiter),
+        "c0 Mkdir e; cut b2 c0; c1 Write e/a t2; c0 Rename e/a a; mend; c1 Rename b a; cut b0 c0; c0 Unlink a",
+    );
+}
+
+#[test]
+fn a_rename_that_only_the_arbiter_has_is_taken_back() {
+    check(
+        &volume(1, Arbiter),
+        "c0 Mkdir d; cut b1; c1 Write a; on Rename: kill c0; c0 Rename a d/a; mend; c1 Write d/a; cut b0; c0 Write b",
+    );
+}

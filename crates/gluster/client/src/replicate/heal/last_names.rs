@@ -49,6 +49,16 @@ impl Replicate {
                 copies.push((sink, copy));
                 continue;
             }
+            // The arbiter takes its rename back, or it could later vouch for the absence of both names.
+            if copies.is_empty()
+                && sources.contains(sink)
+                && let Some(home) = Box::pin(self.entry_missing_on(sink, gfid)).await
+                && Box::pin(self.move_name(job, sink, gfid, (job.gfid, name), (home.0, &home.1), &home))
+                    .await
+                    .is_ok()
+            {
+                return Ok(true);
+            }
             let Some(DoomedEntry { entry: other, is_vouched_for }) =
                 Box::pin(self.doomed_entry(job.members.difference(holders(lookups, copy)), gfid, sources))
                     .await
@@ -75,8 +85,8 @@ impl Replicate {
     /// exactly one of the bricks in `others` has a name for the inode, other than a parked or stale one.
     ///
     /// With more than two bricks, both that brick and the one being healed may have missed a real removal.
-    /// One of the two must therefore be a heal source, unless the rest have missed the inode's creation, and no
-    /// source may have removed the inode. `sources` are the heal sources of the directory being healed.
+    /// One of the two must therefore be a heal source, unless the rest have parked the inode or missed its creation,
+    /// and no source may have removed it. `sources` are the heal sources of the directory being healed.
     async fn doomed_entry(&self, others: BrickSet, gfid: Gfid, sources: BrickSet) -> Option<DoomedEntry> {
         let copies = self.lookup_copies(Loc::Inode(gfid)).await;
         let named: BrickSet = others
@@ -88,6 +98,15 @@ impl Replicate {
             places.push((holder, self.locate(holder, gfid).await?));
         }
         places.retain(|(_, (parent, _))| !self.is_anonymous_dir(*parent));
+        // A healer has taken the name from the remaining bricks. An unlink parks a file only if a brick with
+        // another name for it lacks good data.
+        let has_good_data = |brick: usize| {
+            self.data_bricks().contains(brick)
+                && !copies.iter().flatten().any(|it| it.blames(brick, TransactionType::Data))
+        };
+        let is_parked_on_rest: bool = named == others
+            && matches!(places[..], [(holder, _)] if has_good_data(holder))
+            && self.all().difference(others).iter().all(has_good_data);
         if places.len() == 2 && places[0].1 != places[1].1 {
             // The name on a brick that has missed an earlier rename is going to be removed too.
             for (holder, entry) in std::mem::take(&mut places) {
@@ -117,6 +136,7 @@ impl Replicate {
         let was_nowhere_else: bool =
             !lacking.is_empty() && witnesses.is_empty() && lacking.iter().all(never_had_it);
         let is_alive: bool = (self.replica_count() == 2
+            || is_parked_on_rest
             || was_nowhere_else
             || !sources.difference(others).is_empty()
             || sources_there.contains(holder))
@@ -173,8 +193,27 @@ impl Replicate {
         file.kind() == FILE && named.iter().any(|brick| !file.blames(brick, TransactionType::Data))
     }
 
+    /// A current name of the inode `gfid` on a data brick that is free on `brick`.
+    async fn entry_missing_on(&self, brick: usize, gfid: Gfid) -> Option<Dentry> {
+        for holder in self.data_bricks().iter() {
+            if let Some(entry) = self.locate(holder, gfid).await
+                && !self.is_anonymous_dir(entry.0)
+                && matches!(self.lookup_copies(Loc::Name(entry.0, &entry.1)).await[brick], Err(Errno::NOENT))
+                && self.is_stale_entry(holder, &entry, gfid).await == Some(false)
+            {
+                return Some(entry);
+            }
+        }
+        None
+    }
+
     /// Whether `holder` is a sink for the directory of an entry, and the inode `gfid` has no claim to the name.
-    async fn is_stale_entry(&self, holder: usize, (directory, name): &Dentry, gfid: Gfid) -> Option<bool> {
+    pub(super) async fn is_stale_entry(
+        &self,
+        holder: usize,
+        (directory, name): &Dentry,
+        gfid: Gfid,
+    ) -> Option<bool> {
         let job: HealJob = self.start_heal_job(*directory).ok()?;
         let (parent, lookups) =
             join(self.inspect(&job), self.lookup_copies(Loc::Name(*directory, name))).await;

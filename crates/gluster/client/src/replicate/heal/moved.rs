@@ -4,11 +4,12 @@
 use gluster_format::fop::{Lookup, Request};
 use gluster_format::{Gfid, ROOT};
 
-use super::HealJob;
+use super::names::with_gfid;
+use super::{BrickCopy, HealJob};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::healer_client::Dentry;
-use crate::replicate::{Lock, Replicate};
+use crate::replicate::{Loc, Lock, Replicate};
 
 impl Replicate {
     /// Finds a name of the inode on one brick. Prefers a name outside the anonymous inode directory.
@@ -44,6 +45,42 @@ impl Replicate {
         };
         let mut named = places.iter().map(|(_, place)| place).filter(|place| !self.is_anonymous_dir(place.0));
         named.find(|place| self.intersects_every_quorum(holders(place))).cloned()
+    }
+
+    /// Repeats on `sink` a source's rename of the inode `gfid` from `name` over another inode, and returns whether
+    /// it has. If the sink only lost `name`, it could outvote the source for the new name, with an absent brick.
+    pub(super) async fn complete_rename(
+        &self,
+        job: &HealJob,
+        sink: usize,
+        name: &[u8],
+        gfid: Gfid,
+    ) -> Result<bool, Errno> {
+        let Some(holder) = job.members.iter().find(|brick| *brick != sink) else { return Ok(false) };
+        let Some(new) = self.locate(holder, gfid).await.filter(|it| !self.is_anonymous_dir(it.0)) else {
+            return Ok(false);
+        };
+        // The caller holds the lock of `name`, so waiting for this one could deadlock.
+        let lock: Lock<'_> = Lock::Entry { domain: &self.name, directory: new.0, name: &new.1 };
+        let Ok(held) = self.try_lock(BrickSet::one(sink), lock).await else { return Ok(false) };
+        let rename = async {
+            let lookups: Vec<Result<BrickCopy, Errno>> = self.lookup_copies(Loc::Name(new.0, &new.1)).await;
+            let has_inode = |brick: usize| lookups[brick].as_ref().is_ok_and(|it| it.attributes.gfid == gfid);
+            let Some(replaced) = with_gfid(&lookups[sink]).filter(|_| has_inode(holder) && !has_inode(sink))
+            else {
+                return Ok(false);
+            };
+            if self.is_stale_entry(sink, &new, replaced.attributes.gfid).await != Some(true) {
+                return Ok(false);
+            }
+            let there: HealJob = self.start_heal_job(new.0)?;
+            self.check_connections(job)?;
+            self.replace_entry(&there, sink, &new.1, Some(replaced), None).await?;
+            self.rename_on(job, sink, (job.gfid, name), (new.0, &new.1)).await.map(|()| true)
+        };
+        let renamed: Result<bool, Errno> = rename.await;
+        self.unlock(held);
+        renamed
     }
 
     /// Renames a directory on one sink from its current name to `name`, which the caller has locked. Fails

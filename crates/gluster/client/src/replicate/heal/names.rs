@@ -97,6 +97,12 @@ impl Replicate {
         let wanted = source.and_then(found);
         let have = wanted.map_or(BrickSet::NONE, |wanted| holders(&lookups, wanted));
         for sink in job.members.difference(have).iter() {
+            if let Some(old) = found(sink).filter(|_| job.is_partial())
+                && Box::pin(self.complete_rename(job, sink, name, old.attributes.gfid)).await?
+            {
+                self.replace_entry(job, sink, name, None, source.zip(wanted)).await?;
+                continue;
+            }
             // A file without a gfid may have been put on the brick by hand; a client's lookup will assign
             // one. A healer's half-made copy differs in that it blames itself.
             let old = lookups[sink].as_ref().ok();
