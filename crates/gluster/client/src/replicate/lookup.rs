@@ -237,8 +237,8 @@ impl Replicate {
         name: &[u8],
     ) -> Result<LookupResult, Errno> {
         // If the heal fails otherwise, the directory's changelog decides below.
-        let is_split: bool =
-            self.up() == self.all() && Box::pin(self.heal_name(parent, name)).await == Err(Errno::IO);
+        let is_split: bool = self.up() == self.all()
+            && Box::pin(self.heal_name_and_former_names(parent, name)).await == Err(Errno::IO);
         let held = self.lock(vec![Lock::Entry { domain: &self.name, directory: parent, name }]).await?;
         let epoch = self.readable_epoch();
         let sources = self.entry_readable(caller, parent).await;

@@ -9,6 +9,7 @@ use super::{BrickCopy, HealJob};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::healer_client::Dentry;
+use crate::inode::DIRECTORY;
 use crate::replicate::{Loc, Lock, Replicate};
 
 impl Replicate {
@@ -28,6 +29,33 @@ impl Replicate {
             }
             outcome => outcome,
         }
+    }
+
+    /// Heals a name, and then the name that its file had before on each brick that has missed a rename. Such a link
+    /// would keep the file after its removal, and could pass for half of an interrupted rename.
+    pub(in crate::replicate) async fn heal_name_and_former_names(
+        &self,
+        directory: Gfid,
+        name: &[u8],
+    ) -> Result<(), Errno> {
+        self.heal_name(directory, name).await?;
+        let lookups: Vec<Result<BrickCopy, Errno>> = self.lookup_copies(Loc::Name(directory, name)).await;
+        let fewest: Option<u32> = lookups.iter().flatten().map(|it| it.attributes.nlink).min();
+        let is_known = |(parent, other): &Dentry| {
+            self.is_anonymous_dir(*parent) || (*parent, &other[..]) == (directory, name)
+        };
+        for brick in self.all().iter() {
+            if let Some(copy) = with_gfid(&lookups[brick])
+                && copy.kind() != DIRECTORY
+                && Some(copy.attributes.nlink) > fewest
+                && let Some(former) = self.healer(brick).locate(copy.attributes.gfid, is_known).await
+                && !is_known(&former)
+            {
+                // If this fails, the next crawl heals the name.
+                let _ = self.heal_name(former.0, &former.1).await;
+            }
+        }
+        Ok(())
     }
 
     /// The parent and name under which enough of the bricks in `others` to intersect every quorum have the
