@@ -11,6 +11,7 @@ use super::journal::Journal;
 use super::version::{self, HEALING};
 use crate::Errno;
 use crate::brick_set::BrickSet;
+use crate::replicate::is_link;
 
 /// The state of an inode on all bricks of a set, at one time.
 #[derive(Debug)]
@@ -76,8 +77,12 @@ impl Health {
             let is_origin = |version: u64| version::next(bricks, version, members) == stepped;
             // A power cut may have undone the first step, which is not flushed.
             let first: u64 = version::next(bricks, 0, BrickSet::first(bricks));
+            // A migration flushes a link file before it turns it into a data file. Beside an unchanged link file, a
+            // data file is therefore what a brick has kept of the file before it migrated away.
+            let is_data_file: bool = self.fragments(group).all(|(_, it)| !is_link(&it.attributes));
             let is_behind = |it: &Fragment| {
                 it.has_version
+                    && !(is_data_file && it.version == [0; 2] && is_link(&it.attributes))
                     && (is_origin(it.version[counter]) || it.version[counter] == 0 && is_origin(first))
             };
             let behind: BrickSet = self.select(is_behind).intersection(members).intersection(candidates);

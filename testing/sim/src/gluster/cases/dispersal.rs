@@ -359,3 +359,11 @@ fn a_truncation_that_is_visible_succeeds_although_the_file_is_removed() {
          c1 Truncate a !&; until c1>b0 XattrOp #1 size &; stall c1 b0 &; stall c1 b1 &; stall c1 b2",
     );
 }
+
+#[test]
+fn a_fragment_left_by_a_migration_does_not_turn_a_link_file_into_an_empty_file() {
+    check(
+        &Shape { subvolumes: 2, rebalance: Some(Rebalance::AddBrick), ..dispersed(2, 1) },
+        "c1 Write b w2 w2 s; sync; remount; c1 Mkdir e; cut b0; c3 rebalance; mend; c1 Rename b e/b; cut b1; c2 heal b2",
+    );
+}
