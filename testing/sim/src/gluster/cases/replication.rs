@@ -386,3 +386,11 @@ fn a_rename_that_only_the_arbiter_has_is_taken_back() {
         "c0 Mkdir d; cut b1; c1 Write a; on Rename: kill c0; c0 Rename a d/a; mend; c1 Write d/a; cut b0; c0 Write b",
     );
 }
+
+#[test]
+fn an_undone_rename_restores_the_directory_that_it_had_replaced() {
+    check(
+        &volume(1, Three),
+        "c0 Mkdir d; cut b0; c1 Write a; mend; cut b1; c0 Mkdir e; on Rename: kill c0; c0 Rename d e",
+    );
+}

@@ -10,7 +10,7 @@ use super::{BrickCopy, HealJob};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::healer_client::Dentry;
-use crate::inode::FILE;
+use crate::inode::{DIRECTORY, FILE};
 use crate::replicate::{Loc, Replicate, TransactionType};
 
 /// A name of an inode that a name heal would remove.
@@ -46,6 +46,14 @@ impl Replicate {
             }
             // A name that only the arbiter has is not hollow if the data is left without another.
             if copies.is_empty() && sources.contains(sink) && Box::pin(self.has_nameless_data(copy)).await {
+                copies.push((sink, copy));
+                continue;
+            }
+            // A directory that every brick still has was never removed.
+            if copies.is_empty()
+                && copy.kind() == DIRECTORY
+                && Box::pin(self.is_parked_on_all_but(sink, gfid)).await
+            {
                 copies.push((sink, copy));
                 continue;
             }
@@ -191,6 +199,15 @@ impl Replicate {
             }
         }
         file.kind() == FILE && named.iter().any(|brick| !file.blames(brick, TransactionType::Data))
+    }
+
+    async fn is_parked_on_all_but(&self, holder: usize, gfid: Gfid) -> bool {
+        for brick in self.all().iter().filter(|brick| *brick != holder) {
+            if !self.locate(brick, gfid).await.is_some_and(|(parent, _)| self.is_anonymous_dir(parent)) {
+                return false;
+            }
+        }
+        true
     }
 
     /// A current name of the inode `gfid` on a data brick that is free on `brick`.

@@ -10,7 +10,7 @@ use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::healer_client::Dentry;
 use crate::inode::DIRECTORY;
-use crate::replicate::{Loc, Lock, Replicate};
+use crate::replicate::{Loc, Lock, Replicate, TransactionType};
 
 impl Replicate {
     /// Finds a name of the inode on one brick. Prefers a name outside the anonymous inode directory.
@@ -124,6 +124,36 @@ impl Replicate {
         self.move_name(job, sink, gfid, (old.0, &old.1), (job.gfid, name), &old).await
     }
 
+    /// After a rename to `name` is undone on the brick `on`, creates the empty directory that it had replaced, if the
+    /// remaining bricks have missed that directory's creation. Its only copy may be on a sink, and would be removed.
+    async fn restore_replaced_directory(&self, on: usize, parent: Gfid, name: &[u8]) -> Result<(), Errno> {
+        if self.replica_count() <= 2 || self.is_anonymous_dir(parent) {
+            return Ok(());
+        }
+        let lookups: Vec<Result<BrickCopy, Errno>> = self.lookup_copies(Loc::Name(parent, name)).await;
+        for holder in self.all().iter() {
+            let Some(copy) = with_gfid(&lookups[holder]).filter(|it| it.kind() == DIRECTORY) else {
+                continue;
+            };
+            let copies: Vec<Result<BrickCopy, Errno>> =
+                self.lookup_copies(Loc::Inode(copy.attributes.gfid)).await;
+            let was_replaced: bool = self.all().iter().filter(|brick| *brick != holder).all(|brick| {
+                matches!(copies[brick], Err(Errno::NOENT | Errno::STALE))
+                    && if brick == on {
+                        !copy.blames(on, TransactionType::Entry)
+                    } else {
+                        matches!(copy.pending(brick), [_, metadata, 1] if metadata > 0)
+                    }
+            });
+            if was_replaced {
+                return self
+                    .replace_entry(&self.start_heal_job(parent)?, on, name, None, Some((holder, copy)))
+                    .await;
+            }
+        }
+        Ok(())
+    }
+
     /// Renames an inode on one brick. The caller has locked one of the two names, and passes the remaining
     /// one as `other`. That one is locked without blocking, because waiting could deadlock.
     pub(super) async fn move_name(
@@ -144,7 +174,8 @@ impl Replicate {
             {
                 return Err(Errno::AGAIN);
             }
-            self.rename_on(job, on, (old_parent, old_name), new).await
+            self.rename_on(job, on, (old_parent, old_name), new).await?;
+            Box::pin(self.restore_replaced_directory(on, old_parent, old_name)).await
         };
         let moved = moved.await;
         self.unlock(held);
