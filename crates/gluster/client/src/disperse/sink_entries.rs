@@ -25,6 +25,7 @@ use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::healer_client::{Dentry, DirectoryReader, HealerClient};
 use crate::inode::{DIRECTORY, FILE, SYMBOLIC_LINK, kind};
+use crate::replicate::is_link;
 use crate::transport::RawReply;
 
 /// Whether a name is that of a parked inode. Listings hide names with this prefix.
@@ -308,7 +309,8 @@ impl SinkEntry<'_> {
             kind(mode) == FILE,
             [data_version, version::outdated(latest(METADATA), self.brick)],
         );
-        if kind(mode) == FILE && latest(METADATA) <= version::outdated(0, self.brick) {
+        // Listings read one brick, and would show a link file that lacks its xattr.
+        if kind(mode) == FILE && (is_link(wanted) || latest(METADATA) <= version::outdated(0, self.brick)) {
             Box::pin(self.add_creation_xattrs(gfid, inode.present(), &mut xdata)).await?;
         }
         self.change(match kind(mode) {
