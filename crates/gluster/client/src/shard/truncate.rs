@@ -32,7 +32,15 @@ impl ShardedFile<'_> {
         loop {
             let mut locked: SizeLock<'_> = self.lock().await?;
             let at: usize = self.inode.subvolume();
+            let old: Geometry = locked.base.geometry;
             let done: Result<(), Errno> = self.resize(caller, &mut locked, size).await;
+            if size < old.size
+                && !old.shards().is_empty()
+                && self.volume.check_file_lock(&locked.lock).is_err()
+            {
+                // Another client may have compared the marker with the old size, and removed it.
+                Box::pin(self.sharding.mark_after_lost_lock(self.inode, old)).await;
+            }
             // Cutting the base file has changed its times, and the kernel caches the attributes that are returned.
             if let Ok(base) = self.base().await {
                 locked.base = base;
