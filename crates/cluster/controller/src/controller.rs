@@ -72,6 +72,8 @@ pub struct Controller {
     /// The components that were busy when the current transition was computed. It does not apply to them.
     frozen: HashSet<usize>,
     is_outdated: bool,
+    /// A report has arrived during a transition. Only the next poll tells whether more actions follow.
+    awaits_poll: bool,
     /// The current transition has issued a task.
     has_acted: bool,
     /// The current transition has issued a stop.
@@ -104,6 +106,7 @@ impl Controller {
             transitions: 0,
             frozen: HashSet::new(),
             is_outdated: true,
+            awaits_poll: false,
             has_acted: false,
             has_stopped: false,
             follow_ups: 0,
@@ -146,6 +149,7 @@ impl Controller {
         let was_idle: bool = !self.is_in_transition();
         let Some(member) = self.members.get_mut(node) else { return };
         let News { succeeded, is_surprising, has_new_attributes, is_futile } = member.receive(report);
+        self.awaits_poll = !was_idle;
         for (number, index) in succeeded {
             let transition =
                 self.current.iter_mut().chain(&mut self.aborted).find(|own| own.number() == number);
@@ -201,6 +205,7 @@ impl Controller {
 
     /// Schedules if necessary, and returns what may begin now. Call it only while this view may act.
     pub fn poll(&mut self, now: Time) -> Vec<Order> {
+        self.awaits_poll = false;
         if self.members.values().any(|member| member.latest().is_none()) {
             return Vec::new();
         }
@@ -407,7 +412,7 @@ impl Controller {
 
     /// Whether more will happen without a new event.
     pub fn is_in_transition(&self) -> bool {
-        self.is_outdated || self.members.values().any(Member::is_busy)
+        self.is_outdated || self.awaits_poll || self.members.values().any(Member::is_busy)
     }
 
     /// Why primitives do not run or are not promoted, by their ids.

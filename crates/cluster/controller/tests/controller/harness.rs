@@ -84,7 +84,11 @@ impl Cluster {
                 report.report.values_mut().filter(|_| !is_new).for_each(|instance| instance.history = None);
                 self.controller.receive(node, report, now);
             }
+            // `crm_resource --wait` may ask between the reports and the poll.
+            let is_idle = !self.controller.is_in_transition()
+                && self.controller.deadline().is_none_or(|deadline| deadline > now.monotonic);
             for order in self.controller.poll(now) {
+                assert!(!is_idle, "an idle controller has ordered {order:?}");
                 match order {
                     Order::Task { node, number, task } => {
                         let ticket = Ticket { origin: Origin::Session(1), number };
