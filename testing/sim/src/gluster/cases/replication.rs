@@ -394,3 +394,11 @@ fn an_undone_rename_restores_the_directory_that_it_had_replaced() {
         "c0 Mkdir d; cut b0; c1 Write a; mend; cut b1; c0 Mkdir e; on Rename: kill c0; c0 Rename d e",
     );
 }
+
+#[test]
+fn restoring_a_replaced_directory_does_not_deadlock() {
+    check(
+        &volume(1, Three),
+        "cut b0; c0 Mkdir e; c0 Mkdir d; on Rename: kill c0; c0 Rename e d; mend; c1 Stat e",
+    );
+}

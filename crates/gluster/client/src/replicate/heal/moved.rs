@@ -146,8 +146,9 @@ impl Replicate {
                     }
             });
             if was_replaced {
+                // The caller may hold a link lock of the same stripe. A directory has one name, and needs none.
                 return self
-                    .replace_entry(&self.start_heal_job(parent)?, on, name, None, Some((holder, copy)))
+                    .create_entry(&self.start_heal_job(parent)?, on, holder, (parent, name), copy)
                     .await;
             }
         }

@@ -166,7 +166,7 @@ impl Replicate {
 
     /// Creates a name on a sink for an inode of the source. Links or moves the inode if the sink already has
     /// it.
-    async fn create_entry(
+    pub(super) async fn create_entry(
         &self,
         job: &HealJob,
         sink: usize,
