@@ -23,6 +23,7 @@ mod sink_entries;
 mod split_brain;
 mod split_brain_choices;
 mod throttle;
+mod tombstones;
 
 use std::sync::{Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;

@@ -11,6 +11,7 @@ use super::entry_ops::{FORCE_REPLACE_KEY, INTERNAL_FOP_KEY};
 use super::subvolume_inode::{ONLY_LINK_FILE, internal_xdata, optional};
 use super::{CTIME, Expected, PARENT_TIMES, Retries, Volume};
 use crate::Errno;
+use crate::brick_set::BrickSet;
 use crate::inode::Inode;
 use crate::replicate::{HeldLocks, Loc, Lock, Transaction, TransactionType};
 
@@ -125,9 +126,10 @@ impl Volume {
             }
             return done;
         }
+        let mut survivors: BrickSet = BrickSet::NONE;
         if let Some(target) = &target {
             self.keep_open(caller, target).await?;
-            self.subvolumes[target.subvolume()].keep_good_copy(target).await?;
+            survivors = self.subvolumes[target.subvolume()].prepare_removal(target).await?;
         }
         let files = self.pin_files(&source, target.as_ref()).await?;
         let done = match self.protect_both(&old, &new).await {
@@ -144,6 +146,9 @@ impl Volume {
         done?;
         if let Some(target) = target {
             target.note_unlink(names);
+            self.subvolumes[target.subvolume()]
+                .record_removal(survivors, target.gfid, (new.parent, new.name))
+                .await;
         }
         Ok(())
     }
@@ -365,7 +370,7 @@ impl Volume {
                 }
                 return Err(errno);
             }
-            self.subvolumes[source_subvolume].keep_good_copy(source).await?;
+            self.subvolumes[source_subvolume].prepare_removal(source).await?;
             let mut xdata: Dict<'_> = internal_xdata();
             uncounted.into_iter().for_each(|key| xdata.push(key.as_bytes(), Value::text("yes")));
             optional(

@@ -11,6 +11,7 @@ use super::rename::HashedEntry;
 use super::subvolume_inode::ONLY_LINK_FILE;
 use super::{CTIME, Expected, PARENT_TIMES, Volume};
 use crate::Errno;
+use crate::brick_set::BrickSet;
 use crate::inode::Inode;
 
 impl Volume {
@@ -74,8 +75,12 @@ impl Volume {
     ) -> Result<bool, Errno> {
         self.keep_open(caller, inode).await?;
         let cached = inode.subvolume();
-        self.subvolumes[cached].keep_good_copy(inode).await?;
-        let remove = self.unlink_on(caller, cached, parent, name, Dict::default());
+        let survivors: BrickSet = self.subvolumes[cached].prepare_removal(inode).await?;
+        let remove = async {
+            self.unlink_on(caller, cached, parent, name, Dict::default()).await?;
+            self.subvolumes[cached].record_removal(survivors, inode.gfid, (parent, name)).await;
+            Ok::<(), Errno>(())
+        };
         let Some(hashed) = hashed else {
             return remove.await.map(|()| true);
         };

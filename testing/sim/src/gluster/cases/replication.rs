@@ -402,3 +402,11 @@ fn restoring_a_replaced_directory_does_not_deadlock() {
         "cut b0; c0 Mkdir e; c0 Mkdir d; on Rename: kill c0; c0 Rename e d; mend; c1 Stat e",
     );
 }
+
+#[test]
+fn a_removed_name_does_not_pass_for_half_of_a_rename() {
+    check(
+        &volume(1, Three),
+        "c0 Mkdir d; c1 Write a w2 w1; c0 Write d/a w2; cut b1; c0 Link d/a d/b; on Rename: kill c0; c0 Rename d/b a; mend; cut b2; c0 Unlink d/a",
+    );
+}

@@ -7,8 +7,9 @@ use gluster_format::{Gfid, ROOT, volfile};
 use uuid::Uuid;
 
 use super::names::{holders, with_gfid};
-use super::{ANONYMOUS_INODE_DIR_PREFIX, BrickCopy, HealJob};
+use super::{ANONYMOUS_INODE_DIR_PREFIX, BrickCopy, HealJob, tombstones};
 use crate::Errno;
+use crate::brick_set::BrickSet;
 use crate::inode::{DIRECTORY, Inode, kind};
 use crate::replicate::{Loc, Replicate, TransactionType};
 
@@ -138,11 +139,12 @@ impl Replicate {
 
     /// Prepares the removal of one of a file's names. If the bricks with good data have missed a hard link, they would
     /// lose the file and leave that link with stale copies, so one of them parks it.
-    pub async fn keep_good_copy(&self, file: &Inode) -> Result<(), Errno> {
+    /// Returns the bricks on which to [record the removal](Self::record_removal).
+    pub async fn prepare_removal(&self, file: &Inode) -> Result<BrickSet, Errno> {
         if file.readable(self.index).is_none_or(|known| known.data == self.data_bricks()) {
-            return Ok(());
+            return Ok(BrickSet::NONE);
         }
-        let Ok(job) = self.start_heal_job(file.gfid) else { return Ok(()) };
+        let Ok(job) = self.start_heal_job(file.gfid) else { return Ok(BrickSet::NONE) };
         let lookups: Vec<Result<BrickCopy, Errno>> =
             Box::pin(self.lookup_copies(Loc::Inode(file.gfid))).await;
         Box::pin(self.record_last_links(file.gfid, &lookups)).await;
@@ -156,10 +158,10 @@ impl Replicate {
         };
         let has_missed_link: bool =
             copies().any(|it| it.attributes.nlink > 1) && good().all(|(_, it)| it.attributes.nlink == 1);
-        match good().next().filter(|_| has_missed_link) {
-            Some((brick, copy)) => Box::pin(self.park(&job, brick, copy)).await.map(drop),
-            None => Ok(()),
+        if let Some((brick, copy)) = good().next().filter(|_| has_missed_link) {
+            Box::pin(self.park(&job, brick, copy)).await?;
         }
+        Ok(if job.is_partial() { tombstones::survivors(&lookups) } else { BrickSet::NONE })
     }
 
     /// Removes the parked name of a file that has a proper one again, or that an administrator has given up. Parked

@@ -7,7 +7,7 @@ use gluster_format::fop::{Lookup, PrePost, Reply, Request};
 use gluster_format::iatt::Iatt;
 use gluster_format::{brick, quota};
 
-use super::locked;
+use super::{locked, tombstones};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::inode::kind;
@@ -26,6 +26,8 @@ pub(super) struct BrickCopy {
     /// The xattrs of this brick's copy of the inode, limited to those that should be identical on all
     /// replicas.
     pub xattrs: BTreeMap<Vec<u8>, Vec<u8>>,
+    /// The names of the xattrs that record [removed names](tombstones).
+    pub tombstones: Vec<Vec<u8>>,
     /// A client holds an INODELK on the inode in the lock domain that writes use. Only `heal info` asks the
     /// brick for this.
     pub has_writer: bool,
@@ -137,6 +139,13 @@ impl Replicate {
             dirty: counts(reply.xdata.get(DIRTY)),
             xattrs: xattrs
                 .filter_map(|(name, value)| Some((name.to_vec(), value.as_bytes()?.to_vec())))
+                .collect(),
+            tombstones: reply
+                .xdata
+                .pairs
+                .iter()
+                .filter(|(name, _)| name.starts_with(tombstones::PREFIX.as_bytes()))
+                .map(|(name, _)| name.to_vec())
                 .collect(),
             attributes: reply.body.pre,
         })

@@ -6,6 +6,7 @@ use gluster_format::dict::Dict;
 use gluster_format::fop::{Request, XattrOp};
 
 use super::names::{holders, with_gfid};
+use super::tombstones::was_removed;
 use super::{BrickCopy, HealJob};
 use crate::Errno;
 use crate::brick_set::BrickSet;
@@ -67,9 +68,13 @@ impl Replicate {
             {
                 return Ok(true);
             }
-            let Some(DoomedEntry { entry: other, is_vouched_for }) =
-                Box::pin(self.doomed_entry(job.members.difference(holders(lookups, copy)), gfid, sources))
-                    .await
+            let Some(DoomedEntry { entry: other, is_vouched_for }) = Box::pin(self.doomed_entry(
+                job.members.difference(holders(lookups, copy)),
+                gfid,
+                (job.gfid, name),
+                sources,
+            ))
+            .await
             else {
                 continue;
             };
@@ -90,22 +95,33 @@ impl Replicate {
     }
 
     /// Looks for another name of the inode `gfid` that self-heal is going to remove. Returns it only if
-    /// exactly one of the bricks in `others` has a name for the inode, other than a parked or stale one.
+    /// exactly one of the bricks in `others` has a name for the inode, other than a parked, removed or stale one.
     ///
     /// With more than two bricks, both that brick and the one being healed may have missed a real removal.
     /// One of the two must therefore be a heal source, unless the rest have parked the inode or missed its creation,
-    /// and no source may have removed it. `sources` are the heal sources of the directory being healed.
-    async fn doomed_entry(&self, others: BrickSet, gfid: Gfid, sources: BrickSet) -> Option<DoomedEntry> {
+    /// and no source may have removed it. `sources` are the heal sources of the directory of the entry `healed`.
+    async fn doomed_entry(
+        &self,
+        others: BrickSet,
+        gfid: Gfid,
+        healed: (Gfid, &[u8]),
+        sources: BrickSet,
+    ) -> Option<DoomedEntry> {
         let copies = self.lookup_copies(Loc::Inode(gfid)).await;
+        if was_removed(&copies, healed.0, healed.1) {
+            return None;
+        }
+        let is_void =
+            |(parent, name): &Dentry| self.is_anonymous_dir(*parent) || was_removed(&copies, *parent, name);
         let named: BrickSet = others
             .iter()
             .filter(|at| copies[*at].as_ref().is_ok_and(|copy| copy.attributes.nlink > 0))
             .collect();
         let mut places: Vec<(usize, Dentry)> = Vec::new();
         for holder in named.iter() {
-            places.push((holder, self.locate(holder, gfid).await?));
+            places.push((holder, self.healer(holder).locate(gfid, is_void).await?));
         }
-        places.retain(|(_, (parent, _))| !self.is_anonymous_dir(*parent));
+        places.retain(|(_, entry)| !is_void(entry));
         // A healer has taken the name from the remaining bricks. An unlink parks a file only if a brick with
         // another name for it lacks good data.
         let has_good_data = |brick: usize| {
