@@ -410,3 +410,11 @@ fn a_removed_name_does_not_pass_for_half_of_a_rename() {
         "c0 Mkdir d; c1 Write a w2 w1; c0 Write d/a w2; cut b1; c0 Link d/a d/b; on Rename: kill c0; c0 Rename d/b a; mend; cut b2; c0 Unlink d/a",
     );
 }
+
+#[test]
+fn a_synced_empty_file_keeps_its_name_against_a_stale_one() {
+    check(
+        &volume(1, TwoAuto),
+        "c0 Write b w1; sync; c0 Rename b a; c0 Write b; cut b1; c0 Write b s; power b1",
+    );
+}

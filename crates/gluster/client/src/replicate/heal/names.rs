@@ -185,8 +185,16 @@ impl Replicate {
         };
         let is_unmarked = !job.is_partial() && !sources.intersection(self.data_bricks()).is_empty();
         copies.retain(|(replica, copy)| sources.contains(*replica) && !(is_unmarked && is_hollow(copy)));
+        // A brick that has quorum by itself may have acknowledged an fsync, before the other lost the name in a power cut.
+        let was_used_alone = |replica: usize, copy: &BrickCopy| {
+            self.has_quorum(BrickSet::one(replica))
+                && self
+                    .all()
+                    .iter()
+                    .all(|brick| copy.blames(brick, TransactionType::Data) == (brick != replica))
+        };
         // Among unacknowledged names the first prevails. An application has used a file that has contents.
-        copies.sort_by_key(|(_, copy)| copy.attributes.size == 0);
+        copies.sort_by_key(|(replica, copy)| (!was_used_alone(*replica, copy), copy.attributes.size == 0));
         Ok(copies)
     }
 
