@@ -272,7 +272,7 @@ impl Sharding {
         };
         let epoch: u64 = self.volume.transport().epoch();
         match self.presence_after_cleanup(file).await? {
-            Presence::Linked => match survivor {
+            presence @ (Presence::Linked | Presence::Partial) => match survivor {
                 None => return Ok(Outcome::NeedsSize),
                 Some(Survivor::Damaged) => return Ok(Outcome::Postponed),
                 Some(Survivor::Locked(locked)) => {
@@ -282,7 +282,8 @@ impl Sharding {
 
                     // Self-heal may yet choose the smaller size that some replica records.
                     let is_final: bool = locked.base.geometry.agreed_size == locked.base.geometry.size;
-                    if !is_final || !removed.kept.is_empty() {
+                    // The marker of a half-removed file leads to its remaining shards.
+                    if !is_final || !removed.kept.is_empty() || presence == Presence::Partial {
                         return Ok(Outcome::Postponed);
                     }
                 }

@@ -72,7 +72,10 @@ pub(crate) struct FileLock<'a> {
 pub(crate) enum Presence {
     /// Every brick of a subvolume has the file under a name.
     Linked,
-    /// The file is unlinked but open, or only some of its bricks have it.
+    /// A majority of the replicas has the file under a name, and the others lack it. That can last, if self-heal
+    /// keeps the file in the anonymous inode directory.
+    Partial,
+    /// The file is unlinked but open, or too few of its bricks are known to have it.
     Lingering,
     /// No connected brick has the file, but a disconnected one may.
     Unseen,
@@ -329,10 +332,12 @@ impl Volume {
         for (at, found) in join_all(searches).await.into_iter().enumerate() {
             all.push(match (found?, self.disperse_set(at)) {
                 (Presence::Linked, Some(set)) if !set.is_named_everywhere(gfid).await => Presence::Lingering,
+                (Presence::Partial, Some(_)) => Presence::Lingering,
                 (found, _) => found,
             });
         }
-        let by_priority: [Presence; 3] = [Presence::Linked, Presence::Lingering, Presence::Unseen];
+        let by_priority: [Presence; 4] =
+            [Presence::Linked, Presence::Lingering, Presence::Partial, Presence::Unseen];
         Ok(by_priority.into_iter().find(|presence| all.contains(presence)).unwrap_or(Presence::Absent))
     }
 }
@@ -355,6 +360,7 @@ async fn presence_on(subvolume: &Replicate, gfid: Gfid) -> Result<Presence, Errn
     match () {
         () if replied.is_empty() || !subvolume.has_quorum(replied) => Err(Errno::NOTCONN),
         () if linked == all => Ok(Presence::Linked),
+        () if replied == all && present == linked && 2 * linked.len() > all.len() => Ok(Presence::Partial),
         () if !present.is_empty() => Ok(Presence::Lingering),
         () => Ok(if replied == all { Presence::Absent } else { Presence::Unseen }),
     }

@@ -289,3 +289,12 @@ fn a_shard_is_not_created_after_the_size_lock_is_lost() {
          cut b0 c1 &; cut b1 c1 &; mend &; c0 Write a t1 &; until c1>b1 MkNod &; wait 1 &; kill c1",
     );
 }
+
+#[test]
+fn a_file_without_a_name_keeps_no_shard_beyond_its_size() {
+    check(
+        &sharded(1, Replication::Three),
+        "c0 Write a w1; cut b1; c0 Write a w1 t0; c0 Write b; on Unlink #0/a: kill c0; c0 Unlink a
+         mend; cut b0; c2 heal b2 full; mend; cut b2; c1 Write a",
+    );
+}
