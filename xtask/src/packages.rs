@@ -198,6 +198,7 @@ pub const NEEDS: &[Need] = &[
             "python3",
             "udev",
             "xfsprogs",
+            "btrfs-progs",
             "glusterfs-client",
             "strace",
             "libcap2-bin",
