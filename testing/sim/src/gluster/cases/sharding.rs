@@ -298,3 +298,12 @@ fn a_file_without_a_name_keeps_no_shard_beyond_its_size() {
          mend; cut b0; c2 heal b2 full; mend; cut b2; c1 Write a",
     );
 }
+
+#[test]
+fn a_verified_migration_has_one_size_after_a_power_cut() {
+    check(
+        &Shape { rebalance: Some(Rebalance::AddBrick), ..sharded(2, Replication::Single) },
+        "c0 Write b w2 s; remount; c3 rebalance &; until c3>b0 Fsync #1 &; stall c3 b1 &; c1 Write b t0 &
+         on c3>b1 GetXattr #1: kill c3, power b0; c0 Write b w1 s",
+    );
+}

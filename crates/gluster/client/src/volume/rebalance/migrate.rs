@@ -142,10 +142,7 @@ impl<'a> Migration<'a> {
         }
         let attributes = self.source.file.frozen(self.begin()).await?;
         copy(&self.source, &self.destination, &attributes, progress).await?;
-        // Flush the source too: clients would stop mirroring if it lost its phase-1 bits in a power failure.
-        let (source, destination) =
-            futures_util::future::join(self.source.sync(), self.destination.sync()).await;
-        source.and(destination)?;
+        self.flush().await?;
         if self.destination.may_have_lost_writes() && !is_equal(&self.source, &self.destination).await? {
             return Err(Errno::BUSY);
         }
@@ -160,6 +157,13 @@ impl<'a> Migration<'a> {
         // An unreachable brick has dropped the lock with the connection.
         let _ = self.source.posix_lock(LockCommand::Set, LockKind::Unlock).await;
         switched
+    }
+
+    /// Flushes the source too: clients would stop mirroring if it lost its phase-1 bits in a power failure.
+    async fn flush(&self) -> Result<(), Errno> {
+        let (source, destination) =
+            futures_util::future::join(self.source.sync(), self.destination.sync()).await;
+        source.and(destination)
     }
 
     /// Starts phase 1 of a file migration, in which data is copied and clients repeat their writes on the
@@ -209,6 +213,8 @@ impl<'a> Migration<'a> {
             let (original, copy) =
                 futures_util::future::join(RelativeState::of(source), RelativeState::of(destination)).await;
             if original? == copy? {
+                // Recovery does not compare the two again, so neither may lose a change made since the first flush.
+                self.flush().await?;
                 self.check()?;
                 return MigrationRecord::Verified.write(destination).await;
             }
