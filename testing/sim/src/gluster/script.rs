@@ -16,6 +16,7 @@
 //! | `kill c0`, `kill b1`, `power b1` | kills a client or brick, or cuts its power; each restarts at once |
 //! | `sync`, `sync b1` | disks write back |
 //! | `unindex b1` | removes the root from the brick's heal index, as a client with an outdated volfile can |
+//! | `unlink b1 d/a` | removes a name from the brick without a lock, as upstream's lookup removes a stale link file |
 //! | `on c2>b1 MkDir: kill c2, cut b1` | faults before the reply to the next call with this text in its line of the trace |
 //! | `until c3>b1 Fsync &` | running steps continue until such a call is served |
 //! | `wait 7 &` | running steps continue for 7 ms |
@@ -181,6 +182,10 @@ impl World {
                     .mount()
                     .unlink(entry.as_bytes(), AtFlags::empty())
                     .expect("an index entry");
+            }
+            ["unlink", brick, path] => {
+                let root = self.servers[number(brick)].disk.mount();
+                root.unlink(path.as_bytes(), AtFlags::empty()).expect("a file");
             }
             ["mend"] => self.restore_connections(),
             ["cut", brick, ref only @ ..] => {

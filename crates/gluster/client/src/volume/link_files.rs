@@ -8,9 +8,9 @@ use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
 use super::Volume;
-use super::lookup::data_file_among;
+use super::lookup::{ATTEMPTS_MAX, data_file_among};
 use super::rename::HashedEntry;
-use super::subvolume_inode::{ONLY_CLOSED, ONLY_LINK_FILE, dht_caller, optional};
+use super::subvolume_inode::{ONLY_CLOSED, ONLY_LINK_FILE, dht_caller, internal_xdata, optional};
 use crate::Errno;
 use crate::inode::Inode;
 use crate::layout::Layout;
@@ -106,6 +106,31 @@ impl Volume {
             }
             _ => Ok(data.is_some()),
         }
+    }
+
+    /// Creates the link file of a file that has just been renamed on subvolume `cached`. Upstream's lookups and
+    /// unlinks remove link files without a lock, so a create may have taken the name on the hashed subvolume. The
+    /// rename replaces that file too, which would otherwise hide the renamed one.
+    pub(super) async fn link_renamed_file(
+        &self,
+        caller: &Caller<'_>,
+        entry: &HashedEntry<'_>,
+        cached: usize,
+        gfid: Gfid,
+    ) -> Result<(), Errno> {
+        let HashedEntry { parent, name, hashed } = *entry;
+        for _ in 0..ATTEMPTS_MAX {
+            match self.replace_link_file(caller, entry, cached, gfid).await {
+                Err(Errno::BUSY | Errno::EXIST) => {}
+                done => return done,
+            }
+            if !self.inode_on(cached, gfid).has_name(parent, name).await? {
+                // The renamed file has been unlinked since, so the other file is its successor.
+                return Ok(());
+            }
+            optional(self.unlink_on(&Caller::default(), hashed, parent, name, internal_xdata()).await)?;
+        }
+        Err(Errno::STALE)
     }
 
     /// Gives a new link file the owner of its `file`, so that this owner can remove it from a sticky directory

@@ -305,7 +305,7 @@ impl Volume {
         if source_subvolume == new.hashed || target_subvolume == Some(source_subvolume) {
             rename(source_subvolume).await?;
             if source_subvolume != new.hashed {
-                self.replace_link_file(caller, new, source_subvolume, source.gfid).await?;
+                self.link_renamed_file(caller, new, source_subvolume, source.gfid).await?;
             }
         } else if target.is_none() {
             // The link file claims the name first, because a create takes no lock and would make a second
@@ -319,7 +319,11 @@ impl Volume {
             if renamed.is_err()
                 || self.inode_on(new.hashed, source.gfid).has_name(new.parent, new.name).await == Ok(false)
             {
-                // If this fails, the next lookup repairs it.
+                // If these fail, the next lookup repairs it.
+                if renamed.is_ok() && expected == Expected::Anything {
+                    let _ =
+                        Box::pin(self.link_renamed_file(caller, new, source_subvolume, source.gfid)).await;
+                }
                 let _ = Box::pin(self.repair_link_file_locked(new.parent, new.name, new.hashed)).await;
             }
             renamed?;

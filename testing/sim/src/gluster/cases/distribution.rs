@@ -266,3 +266,21 @@ fn a_subdirectory_is_healed_after_its_parked_parent_is_created_again() {
         "c0 Mkdir e; c0 Mkdir e/d; cut b4; c0 RenameDirectory e/d d; on RmDir: kill c0; c0 Rmdir e; mend; c1 Stat e",
     );
 }
+
+#[test]
+fn a_rename_replaces_a_file_that_took_the_place_of_its_link_file() {
+    check(
+        &volume(2, Single),
+        "c0 Mkdir d; c0 Write a; c0 Write b; c1 Write d/a &; until c1>b0 Lookup #1/a &; stall c1 b1 &
+         c0 Rename a d/a + Rename b d/a !&; on c0>b0 Rename #0/b: stall c0 b1, unlink b1 d/a",
+    );
+}
+
+#[test]
+fn a_rename_to_a_free_name_leaves_one_file_if_its_link_file_is_removed() {
+    check(
+        &volume(2, Single),
+        "c0 Mkdir d; c0 Write a; c1 Write d/a &; until c1>b0 Lookup #1/a &; stall c1 b1 &
+         c0 Rename a d/a !&; on c0>b1 MkNod: stall c0 b0, unlink b1 d/a",
+    );
+}
