@@ -418,3 +418,12 @@ fn a_synced_empty_file_keeps_its_name_against_a_stale_one() {
         "c0 Write b w1; sync; c0 Rename b a; c0 Write b; cut b1; c0 Write b s; power b1",
     );
 }
+
+#[test]
+fn undoing_a_rename_leaves_the_first_brick_with_its_target_name() {
+    check(
+        &volume(1, TwoAuto),
+        "c0 Mkdir d; c0 Write a w0; c0 Write d/a; cut b1; on XattrOp #1 dirty [0, 0, -1]: kill c0
+         c0 Rename d/a a; mend; within 2: cut b1; c1 Stat a",
+    );
+}

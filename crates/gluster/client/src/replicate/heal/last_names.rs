@@ -83,6 +83,18 @@ impl Replicate {
             if prefers_other
                 && matches!(self.lookup_copies(Loc::Name(other.0, &other.1)).await[sink], Err(Errno::NOENT))
             {
+                // This brick may have to serve alone before the other inode has taken `name`, so it keeps the name until
+                // then. That needs quorum and changelog to decide between the two inodes.
+                let alone: BrickSet = BrickSet::one(sink);
+                if !copies.is_empty()
+                    && copy.kind() != DIRECTORY
+                    && self.has_quorum(alone)
+                    && self.intersects_every_quorum(alone)
+                    && !self.direction(parent, TransactionType::Entry).sources.is_empty()
+                {
+                    Box::pin(self.add_name(job, sink, copy, &other)).await?;
+                    continue;
+                }
                 Box::pin(self.move_name(job, sink, gfid, (job.gfid, name), (other.0, &other.1), &other))
                     .await?;
                 return Ok(true);

@@ -10,7 +10,7 @@ use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::healer_client::Dentry;
 use crate::inode::DIRECTORY;
-use crate::replicate::{Loc, Lock, Replicate, TransactionType};
+use crate::replicate::{HeldLocks, Loc, Lock, Replicate, TransactionType};
 
 impl Replicate {
     /// Finds a name of the inode on one brick. Prefers a name outside the anonymous inode directory.
@@ -153,6 +153,21 @@ impl Replicate {
             }
         }
         Ok(())
+    }
+
+    /// Gives a file another name on one brick. Fails with EAGAIN if that name is locked or taken.
+    pub(super) async fn add_name(
+        &self,
+        job: &HealJob,
+        on: usize,
+        file: &BrickCopy,
+        (parent, name): &Dentry,
+    ) -> Result<(), Errno> {
+        let lock: Lock<'_> = Lock::Entry { domain: &self.name, directory: *parent, name };
+        let held: HeldLocks<'_> = self.try_lock(BrickSet::one(on), lock).await?;
+        let linked: Result<(), Errno> = self.create_entry(job, on, on, (*parent, name), file).await;
+        self.unlock(held);
+        linked.map_err(|errno| if errno == Errno::NOTCONN { errno } else { Errno::AGAIN })
     }
 
     /// Renames an inode on one brick. The caller has locked one of the two names, and passes the remaining
