@@ -253,7 +253,10 @@ impl Replicate {
         if is_split && !answers.failed_with(Errno::NODATA).is_empty() {
             return Err(Errno::IO);
         }
-        if matches!(sources, Err(Errno::NOENT | Errno::STALE)) && !answers.succeeded().is_empty() {
+        if matches!(sources, Err(Errno::NOENT | Errno::STALE))
+            && !answers.succeeded().is_empty()
+            && !Box::pin(self.is_in_parked_tree(answers.succeeded(), parent)).await
+        {
             // If a power cut has taken the directory from the other bricks, its heal brings the name back.
             return Err(Errno::NOTCONN);
         }

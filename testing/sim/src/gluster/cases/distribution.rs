@@ -284,3 +284,12 @@ fn a_rename_to_a_free_name_leaves_one_file_if_its_link_file_is_removed() {
          c0 Rename a d/a !&; on c0>b1 MkNod: stall c0 b0, unlink b1 d/a",
     );
 }
+
+#[test]
+fn a_parked_directory_does_not_block_the_recovery_of_a_rename() {
+    check(
+        &volume(2, Three),
+        "c0 Mkdir e; c0 Mkdir e/e; cut b1; on FsyncDir #1: kill c0; c0 RenameDirectory e/e d; c0 Rmdir e
+         on >b0 RmDir #0/d: kill c0; c0 Rmdir d; mend; c1 Mkdir e",
+    );
+}

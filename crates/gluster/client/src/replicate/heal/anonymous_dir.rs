@@ -13,6 +13,9 @@ use crate::brick_set::BrickSet;
 use crate::inode::{DIRECTORY, Inode, kind};
 use crate::replicate::{Loc, Replicate, TransactionType};
 
+/// The most components of a path. Damaged gfid handles can form a cycle.
+const DEPTH_MAX: usize = 2048;
+
 /// The name and gfid of the anonymous inode directory (`use-anonymous-inode`).
 #[derive(Clone, Debug)]
 pub(super) struct AnonymousInodeDir {
@@ -40,6 +43,24 @@ pub(super) fn parked_name(inode: &BrickCopy) -> Vec<u8> {
 impl Replicate {
     pub fn is_anonymous_dir(&self, directory: Gfid) -> bool {
         self.self_heal.anonymous_dir.as_ref().is_some_and(|anonymous_dir| anonymous_dir.gfid == directory)
+    }
+
+    /// Whether each of `bricks` has parked `directory` or one of its ancestors.
+    pub(in crate::replicate) async fn is_in_parked_tree(&self, bricks: BrickSet, directory: Gfid) -> bool {
+        for brick in bricks.iter() {
+            let mut at: Gfid = directory;
+            for _ in 0..DEPTH_MAX {
+                if at == ROOT || self.is_anonymous_dir(at) {
+                    break;
+                }
+                let Some((parent, _)) = self.locate(brick, at).await else { break };
+                at = parent;
+            }
+            if !self.is_anonymous_dir(at) {
+                return false;
+            }
+        }
+        true
     }
 
     /// Makes sure that `sink` has the directory. If it is new there, the other bricks get it too, as with upstream.
