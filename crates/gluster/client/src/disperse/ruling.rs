@@ -30,7 +30,7 @@ pub struct Ruling {
     pub winner: Option<Iatt>,
     /// An interrupted rename has moved this inode elsewhere on this brick, and that name must be healed first.
     pub renamed_on: Option<(usize, Gfid)>,
-    /// A file whose removal was interrupted after it had left too few fragments. The rest can go.
+    /// An inode whose removal was interrupted after it had left too few fragments. The rest can go.
     pub remnant: Option<Gfid>,
 }
 
@@ -122,9 +122,14 @@ impl DisperseSet {
             }
         }
         if let Some(completed) = completed {
+            // If a replaced directory were parked, it would return under the former name that a stale brick has.
+            let winner: Option<Gfid> = completed.winner.as_ref().map(|it| it.gfid);
+            let replaced: Option<Gfid> = half_replaced
+                .filter(|it| kind(it.mode) == DIRECTORY && Some(it.gfid) != winner)
+                .map(|it| it.gfid);
             return Ok(undone
                 .filter(|_| ruling.remnant.is_none())
-                .unwrap_or(Ruling { remnant: ruling.remnant, ..completed }));
+                .unwrap_or(Ruling { remnant: ruling.remnant.or(replaced), ..completed }));
         }
         // The rename's target is left on too few bricks, so undoing the rename would leave the name unused.
         has_victim |= ruling.remnant.is_some() || half_replaced.is_some();

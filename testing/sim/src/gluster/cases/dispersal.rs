@@ -367,3 +367,11 @@ fn a_fragment_left_by_a_migration_does_not_turn_a_link_file_into_an_empty_file()
         "c1 Write b w2 w2 s; sync; remount; c1 Mkdir e; cut b0; c3 rebalance; mend; c1 Rename b e/b; cut b1; c2 heal b2",
     );
 }
+
+#[test]
+fn a_replaced_directory_does_not_return_under_a_stale_name() {
+    check(
+        &volume(2, Replication::Dispersed(2, 1)),
+        "c0 Mkdir d; cut b2; c0 RenameDirectory d e; c1 Mkdir d; on Rename: kill c1; c1 RenameDirectory d e",
+    );
+}

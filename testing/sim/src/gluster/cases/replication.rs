@@ -427,3 +427,21 @@ fn undoing_a_rename_leaves_the_first_brick_with_its_target_name() {
          c0 Rename d/a a; mend; within 2: cut b1; c1 Stat a",
     );
 }
+
+#[test]
+fn a_brick_that_loses_a_renames_target_gets_the_old_name_back() {
+    check(
+        &Shape { mounts_heal: true, ..volume(1, Arbiter) },
+        "c0 Mkdir d; cut b1; c0 Stat d/a; c1 Write a; on Rename: kill c0; c0 Rename a d/a; mend
+         c1 Write d/a; cut b0; c0 Write b",
+    );
+}
+
+#[test]
+fn an_unlink_without_the_arbiter_leaves_a_tombstone() {
+    check(
+        &volume(1, Arbiter),
+        "c0 Mkdir d; c1 Write a w2 w1; c0 Write d/a w2; cut b1; c0 Link d/a d/b; on Rename: kill c0
+         c0 Rename d/b a; mend; cut b2; c0 Unlink d/a",
+    );
+}

@@ -307,3 +307,12 @@ fn a_verified_migration_has_one_size_after_a_power_cut() {
          on c3>b1 GetXattr #1: kill c3, power b0; c0 Write b w1 s",
     );
 }
+
+#[test]
+fn a_half_renamed_file_keeps_a_name_although_its_size_was_stored() {
+    check(
+        &sharded(1, Replication::Three),
+        "c0 Mkdir d; c0 Mkdir e; cut b0; c0 Write d/a w0 s; on c0>b1 Rename: kill c0; c0 Rename d/a e/a
+         mend; cut b1; c0 Write e/c; mend; cut b2; c0 Write d/c",
+    );
+}

@@ -162,13 +162,15 @@ impl Replicate {
     /// lose the file and leave that link with stale copies, so one of them parks it.
     /// Returns the bricks on which to [record the removal](Self::record_removal).
     pub async fn prepare_removal(&self, file: &Inode) -> Result<BrickSet, Errno> {
-        if file.readable(self.index).is_none_or(|known| known.data == self.data_bricks()) {
+        if file
+            .readable(self.index)
+            .is_none_or(|known| known.data == self.data_bricks() && self.up() == self.all())
+        {
             return Ok(BrickSet::NONE);
         }
         let Ok(job) = self.start_heal_job(file.gfid) else { return Ok(BrickSet::NONE) };
         let lookups: Vec<Result<BrickCopy, Errno>> =
             Box::pin(self.lookup_copies(Loc::Inode(file.gfid))).await;
-        Box::pin(self.record_last_links(file.gfid, &lookups)).await;
         let copies = || lookups.iter().flatten();
         let good = || {
             let unblamed = self
@@ -182,7 +184,7 @@ impl Replicate {
         if let Some((brick, copy)) = good().next().filter(|_| has_missed_link) {
             Box::pin(self.park(&job, brick, copy)).await?;
         }
-        Ok(if job.is_partial() { tombstones::survivors(&lookups) } else { BrickSet::NONE })
+        Ok(tombstones::survivors(&lookups))
     }
 
     /// Removes the parked name of a file that has a proper one again, or that an administrator has given up. Parked

@@ -2,8 +2,6 @@
 
 use futures_util::future::join;
 use gluster_format::Gfid;
-use gluster_format::dict::Dict;
-use gluster_format::fop::{Request, XattrOp};
 
 use super::names::{holders, with_gfid};
 use super::tombstones::was_removed;
@@ -19,11 +17,6 @@ struct DoomedEntry {
     entry: Dentry,
     /// A heal source has the name, and no other inode claims it.
     is_vouched_for: bool,
-}
-
-/// A creation blames an absent brick once for metadata, and a healer again before it makes a copy there.
-fn suggests_missed_creation(copy: &BrickCopy, brick: usize) -> bool {
-    matches!(copy.pending(brick), [data, metadata, _] if data > 0 && metadata <= 1)
 }
 
 impl Replicate {
@@ -76,6 +69,16 @@ impl Replicate {
             ))
             .await
             else {
+                // A source that is left with neither name of its rename could later vouch for the absence of both.
+                if !copies.is_empty()
+                    && sources.contains(sink)
+                    && self.replica_count() > 2
+                    && copy.kind() != DIRECTORY
+                    && let Some(home) = Box::pin(self.entry_missing_on(sink, gfid)).await
+                {
+                    // If that name is locked, another client is changing or healing it.
+                    let _ = Box::pin(self.add_name(job, sink, copy, &home)).await;
+                }
                 continue;
             };
             // A sink may have missed the unlink of `name`, while a failed link left the other name.
@@ -166,8 +169,13 @@ impl Replicate {
         };
         let lacking: BrickSet = others.difference(named);
         let witnesses: BrickSet = lacking.intersection(sources).intersection(sources_there);
-        let never_had_it =
-            |brick: usize| copies.iter().flatten().all(|copy| suggests_missed_creation(copy, brick));
+        // A brick that has lost its last link while another kept the file has caused a tombstone.
+        let never_had_it = |brick: usize| {
+            copies
+                .iter()
+                .flatten()
+                .all(|copy| copy.tombstones.is_empty() && copy.blames(brick, TransactionType::Data))
+        };
         // Any removal would then have needed both holders for its quorum.
         let was_nowhere_else: bool =
             !lacking.is_empty() && witnesses.is_empty() && lacking.iter().all(never_had_it);
@@ -183,34 +191,6 @@ impl Replicate {
         let is_vouched_for: bool = claims.is_empty() && sources_there.contains(holder);
         (is_alive && is_doomed && is_there)
             .then_some(DoomedEntry { entry: (directory, name), is_vouched_for })
-    }
-
-    /// Before a name of a file is removed, records that a stale brick with one link has had the file. If another
-    /// brick has a second link, left over from a missed rename, [`Self::doomed_entry`] would otherwise conclude that
-    /// the first brick has missed the creation, and keep the file.
-    pub(super) async fn record_last_links(&self, gfid: Gfid, copies: &[Result<BrickCopy, Errno>]) {
-        if self.replica_count() <= 2 {
-            return;
-        }
-        let links = |brick: usize| copies[brick].as_ref().map_or(0, |copy| copy.attributes.nlink);
-        for holder in self.all().iter().filter(|brick| links(*brick) > 1) {
-            let is_misjudged = |brick: &usize| {
-                links(*brick) == 1
-                    && copies[holder].as_ref().is_ok_and(|copy| suggests_missed_creation(copy, *brick))
-            };
-            let losers: BrickSet = self.all().iter().filter(is_misjudged).collect();
-            // Blame from a stale copy could leave no heal source.
-            let is_stale: bool =
-                copies.iter().flatten().any(|copy| copy.blames(holder, TransactionType::Metadata));
-            if !losers.is_empty() && !is_stale {
-                let values: Dict<'_> = self.changelog_delta(&[TransactionType::Metadata], 0, 2, losers);
-                // The removal does not depend on this evidence.
-                let _ = self
-                    .healer(holder)
-                    .call(Request::XattrOp(XattrOp { gfid, values, ..XattrOp::default() }))
-                    .await;
-            }
-        }
     }
 
     /// Whether a data brick has a good copy of `file`, and none has a name for it that is neither parked nor stale.
