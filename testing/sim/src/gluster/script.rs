@@ -21,7 +21,9 @@
 //! | `until c3>b1 Fsync &` | running steps continue until such a call is served |
 //! | `wait 7 &` | running steps continue for 7 ms |
 //! | `within 9: kill c0` | faults at one of the next 9 calls that change a disk |
+//! | `on Unlink: kill b1 then on Link: kill c0` | faults at several calls in turn |
 
+use std::collections::VecDeque;
 use std::ops::Range;
 
 use gluster_client::{BrickPosition, Errno};
@@ -30,6 +32,7 @@ use rustix::fs::AtFlags;
 use uuid::Uuid;
 
 use super::blocks::NUMBER_BYTES;
+use super::faults::FaultTrigger;
 use super::mount::Mount;
 use super::runner::{Runner, rebalance};
 use super::shape::{Phase, Replication, Shape};
@@ -150,19 +153,30 @@ impl World {
     /// Schedules the fault that a line of a simulation script describes. Returns whether the previously
     /// scheduled fault had been triggered.
     fn arm_fault(&mut self, step: &str) -> bool {
-        let (when, faults) = step.split_once(": ").expect("WHEN: FAULTS");
+        let mut stages: VecDeque<FaultTrigger> =
+            step.split(" then ").map(|stage| self.trigger_for(stage)).collect();
+        let in_turn = move |world: &mut Self, line: &str, brick: usize, changes: Range<usize>| {
+            if stages[0](world, line, brick, changes) {
+                stages.pop_front();
+            }
+            stages.is_empty()
+        };
+        self.fault_trigger.replace(Box::new(in_turn)).is_none()
+    }
+
+    fn trigger_for(&mut self, stage: &str) -> FaultTrigger {
+        let (when, faults) = stage.split_once(": ").expect("WHEN: FAULTS");
         let calls = when.strip_prefix("within ").map_or(1, |calls| calls.parse().expect("a number"));
         let mut left = 1 + self.rng.below(calls);
         let (when, faults): (String, String) = (when.into(), faults.into());
-        let ambush = move |world: &mut Self, line: &str, brick, changes: Range<usize>| {
+        Box::new(move |world: &mut Self, line: &str, brick, changes: Range<usize>| {
             left -=
                 u64::from(when.strip_prefix("on ").map_or(!changes.is_empty(), |text| line.contains(text)));
             if left == 0 {
                 faults.split(", ").for_each(|fault| world.apply_step(fault, Some((brick, changes.clone()))));
             }
             left == 0
-        };
-        self.fault_trigger.replace(Box::new(ambush)).is_none()
+        })
     }
 
     /// Executes one command of a simulation script, such as a fault or a disk sync. `call` is the call being
