@@ -65,7 +65,7 @@ impl Replicate {
             progress,
         };
         // Take the sources from the pre-op: a lookup from before the lock may be outdated.
-        let replies = self.update_data_changelogs(&transaction, members, 1, none).await;
+        let replies = self.update_data_changelogs(&transaction, members, 1, (0, none)).await;
         let verdict = self.verdict(&replies, TransactionType::Data);
         (transaction.marked, transaction.sources) = (verdict.replied, verdict.sources);
         let kept = self
@@ -99,10 +99,18 @@ impl Replicate {
             return Err(Errno::IO);
         }
         if !missed.is_empty() {
-            let record = Box::pin(self.update_data_changelogs(transaction, kept, 0, missed));
+            let record = Box::pin(self.update_data_changelogs(transaction, kept, 0, (1, missed)));
             let recorded = self.blame_on_thin_arbiter(missed, &[TransactionType::Data], record).await;
             self.invalidate_readable(missed);
-            if !self.has_quorum(recorded?.succeeded()) {
+            let recorded: BrickSet = recorded?.succeeded();
+            if !self.has_quorum(recorded) {
+                // The other bricks can go on without these and blame them in turn. Keep the blame only where it
+                // protects acknowledged writes that may not be on disk.
+                if progress.changes == progress.synced
+                    || recorded.intersection(transaction.sources).is_empty()
+                {
+                    Box::pin(self.update_data_changelogs(transaction, recorded, 0, (-1, missed))).await;
+                }
                 return Err(Errno::NOTCONN);
             }
         }
@@ -185,23 +193,23 @@ impl Replicate {
     }
 
     async fn post_op_and_unlock(&self, transaction: &DataTransaction, clean: BrickSet) {
-        self.update_data_changelogs(transaction, clean, -1, BrickSet::NONE).await;
+        self.update_data_changelogs(transaction, clean, -1, (0, BrickSet::NONE)).await;
         // Wait for the unlock: a brick may process a later close before earlier calls on that descriptor.
         let locked = transaction.locked.intersection(transaction.connected.still_connected());
         self.unlock_one(&transaction.owner, locked, &self.data_lock(transaction.gfid, &transaction.fds))
             .await;
     }
 
-    /// Updates the data changelogs on the bricks `on`: adds `dirty` to the dirty mark, and 1 to the pending
+    /// Updates the data changelogs on the bricks `on`: adds `dirty` to the dirty mark, and `by` to the pending
     /// count of each brick in `missed`.
     async fn update_data_changelogs(
         &self,
         transaction: &DataTransaction,
         on: BrickSet,
         dirty: i32,
-        missed: BrickSet,
+        (by, missed): (i32, BrickSet),
     ) -> Replies {
-        let values = self.changelog_delta(&[TransactionType::Data], dirty, 1, missed);
+        let values = self.changelog_delta(&[TransactionType::Data], dirty, by, missed);
         let request = |at: usize| {
             Request::FXattrOp(FXattrOp {
                 gfid: transaction.gfid,

@@ -445,3 +445,12 @@ fn an_unlink_without_the_arbiter_leaves_a_tombstone() {
          c0 Rename d/b a; mend; cut b2; c0 Unlink d/a",
     );
 }
+
+#[test]
+fn a_failed_pre_op_takes_its_blame_back() {
+    check(
+        &volume(1, Arbiter),
+        "c0 Write a w0 s; sync; cut b0; on v-client-0 [1: power b2, cut b2; c0 Write a w0; mend
+         cut b1; on v-client-1 [1: power b2, cut b2; c1 Write a w0",
+    );
+}
