@@ -293,3 +293,11 @@ fn a_parked_directory_does_not_block_the_recovery_of_a_rename() {
          on >b0 RmDir #0/d: kill c0; c0 Rmdir d; mend; c1 Mkdir e",
     );
 }
+
+#[test]
+fn a_source_that_a_power_cut_restores_is_removed_with_its_file() {
+    check(
+        &growing(Three),
+        "c0 Write b w0; sync; remount; on c3>b2 Unlink: power b1; c3 rebalance; c0 Unlink b; c1 Stat b",
+    );
+}

@@ -12,6 +12,7 @@ use super::copy::{copy, is_equal};
 use super::open_file::OpenFile;
 use super::record::{MigrationRecord, Name, RECORD, ReplicaState};
 use crate::Errno;
+use crate::connection_snapshot::ConnectionSnapshot;
 use crate::layout::LINK;
 use crate::replicate::{Loc, Readable, Replicate, is_link};
 use crate::volume::entry_ops::LINK_MODE;
@@ -316,6 +317,7 @@ pub(super) async fn remove_retired_source(
     destination: SubvolumeInode<'_>,
     names: &[Name],
 ) -> Result<(), Errno> {
+    let connected: ConnectionSnapshot = source.subvolume().snapshot_connections();
     let copies = destination.inspect().await?;
     if copies.iter().any(ReplicaState::is_link_file)
         || ![0, destination.subvolume().replica_count()].contains(&copies.len())
@@ -329,6 +331,10 @@ pub(super) async fn remove_retired_source(
         source.unlink(*parent, name, &[ONLY_LINK_FILE]).await?;
     }
     source.sync_names(names).await?;
+    // A brick that has lost power before the flush may have the source again, and only the marks lead to it.
+    if connected.still_connected().len() != source.subvolume().replica_count() {
+        return Err(Errno::NOTCONN);
+    }
     optional(clear_marks(destination).await).map(drop)
 }
 
