@@ -91,8 +91,13 @@ impl DisperseSet {
             if (parent, &name[..]) == removed {
                 continue;
             }
+            let epoch: u64 = self.transport.epoch();
             lacking = match self.heal_link(parent, &name).await {
                 Ok(healed) if healed.inode == Some(missed.gfid) => missed.lacking.difference(healed.settled),
+                // A stale brick may have kept the name.
+                Ok(healed) if healed.settled != self.all() && self.transport.epoch() != epoch => {
+                    missed.with_one_name
+                }
                 Ok(_) | Err(Errno::NOENT | Errno::STALE) => continue,
                 Err(_) => missed.with_one_name,
             };

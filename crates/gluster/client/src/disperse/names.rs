@@ -131,7 +131,9 @@ impl DisperseSet {
             entries.filter(|(_, it)| matches!(it, Ok(_) | Err(Errno::NOENT | Errno::NODATA))).collect();
         let answered: BrickSet = entries.iter().map(|(brick, _)| *brick).collect();
         if answered.intersection(transaction.good()).len() < self.data_bricks() {
-            return Err(answers.error(self.data_bricks()));
+            // The ENOENT of too few bricks does not show that the name or its directory is absent.
+            let errno: Errno = answers.error(self.data_bricks());
+            return Err(if errno == Errno::NOENT { Errno::NOTCONN } else { errno });
         }
         Ok(entries)
     }

@@ -375,3 +375,14 @@ fn a_replaced_directory_does_not_return_under_a_stale_name() {
         "c0 Mkdir d; cut b2; c0 RenameDirectory d e; c1 Mkdir d; on Rename: kill c1; c1 RenameDirectory d e",
     );
 }
+
+#[test]
+fn a_stale_link_that_cannot_be_removed_does_not_return() {
+    for when in ["c1>b0 Lookup #1/c", "c1>b0 Lookup #1/c: mend then on c1>b2 Lookup #2"] {
+        let script = format!(
+            "c0 Mkdir d; c0 Write d/c; c0 Link d/c a; wait 2000; cut b0; c0 Unlink d/c; mend
+             on {when}: cut b2; c1 Unlink a"
+        );
+        check(&volume(1, Replication::Dispersed(2, 1)), &script);
+    }
+}
