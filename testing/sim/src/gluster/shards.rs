@@ -91,6 +91,10 @@ impl World {
         }
         let markers: Vec<Id> = found.iter().filter(|it| it.2.is_none()).map(|it| it.1).collect();
         found.retain(|(_, file, index)| {
+            // Block 0 is the base file, so this is the temporary name of an orphaned handle.
+            if *index == Some(0) {
+                return true;
+            }
             // A listing may miss a marker whose creation or removal was interrupted. No shard depends on it.
             let is_partial: bool =
                 markers.iter().filter(|other| *other == file).count() < self.shape.replicas();

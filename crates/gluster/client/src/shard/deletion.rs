@@ -230,9 +230,12 @@ impl Sharding {
     /// What the bricks have of a file, once the handles that interrupted unlinks have left are gone.
     async fn presence_after_cleanup(&self, file: Gfid) -> Result<Presence, Errno> {
         let presence: Presence = self.volume.presence(file).await?;
-        if presence == Presence::Lingering
+        if !matches!(presence, Presence::Absent | Presence::Unseen)
             && let Some(directory) = self.directory(SHARD_DIRECTORY, false).await?
-            && self.volume.remove_orphaned_handles(file, directory.gfid, shard_name(file, 0).as_bytes()).await
+            && self
+                .volume
+                .remove_orphaned_handles(file, directory.gfid, shard_name(file, 0).as_bytes())
+                .await?
         {
             return self.volume.presence(file).await;
         }

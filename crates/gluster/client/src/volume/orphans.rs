@@ -9,7 +9,7 @@ use super::{Volume, internal_xdata, optional};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::healer_client::HealerClient;
-use crate::replicate::{Replicate, Replies};
+use crate::replicate::{HeldLocks, Replicate, Replies};
 use crate::transport::RawReply;
 
 /// The xdata key that asks how often a file is open on a brick.
@@ -52,33 +52,39 @@ impl Volume {
     }
 
     /// Removes the orphaned handles of a file. No request does that, so the file gets the unused `name` in
-    /// `parent` and loses it again. Returns whether there were any. A disperse set outvotes such a brick instead.
-    pub(crate) async fn remove_orphaned_handles(&self, gfid: Gfid, parent: Gfid, name: &[u8]) -> bool {
+    /// `parent` and loses it again, as it does if an interrupted attempt has left that name. Returns whether anything
+    /// was removed. A disperse set outvotes such a brick instead.
+    pub(crate) async fn remove_orphaned_handles(
+        &self,
+        gfid: Gfid,
+        parent: Gfid,
+        name: &[u8],
+    ) -> Result<bool, Errno> {
         let (root, mut has_removed): (&Caller<'_>, bool) = (&Caller::default(), false);
-        for subvolume in self.subvolumes.iter().filter(|_| self.dispersal.is_none()) {
-            let orphans: BrickSet = orphans_on(subvolume, gfid).await;
-            if orphans.is_empty() {
+        let link = |_| {
+            Request::Link(Link { gfid, new_parent: parent, new_name: name.into(), xdata: internal_xdata() })
+        };
+        let lookup = |_| Request::Lookup(Lookup { parent, name: name.into(), ..Lookup::default() });
+        let unlink = |_| {
+            Request::Unlink(Unlink {
+                parent,
+                name: name.into(),
+                xdata: internal_xdata(),
+                ..Unlink::default()
+            })
+        };
+        for (at, set) in self.subvolumes.iter().enumerate().filter(|_| self.dispersal.is_none()) {
+            let all: BrickSet = BrickSet::first(set.replica_count());
+            let orphans: BrickSet = orphans_on(set, gfid).await;
+            if orphans.is_empty() && set.call(all, root, &[], lookup).await.succeeded().is_empty() {
                 continue;
             }
-            let link = |_| {
-                Request::Link(Link {
-                    gfid,
-                    new_parent: parent,
-                    new_name: name.into(),
-                    xdata: internal_xdata(),
-                })
-            };
-            let linked: BrickSet = subvolume.call(orphans, root, &[], link).await.succeeded();
-            let unlink = |_| {
-                Request::Unlink(Unlink {
-                    parent,
-                    name: name.into(),
-                    xdata: internal_xdata(),
-                    ..Unlink::default()
-                })
-            };
-            has_removed |= !subvolume.call(linked, root, &[], unlink).await.succeeded().is_empty();
+            // Without the lock, self-heal could spread the name.
+            let held: HeldLocks<'_> = set.lock(self.entry_transaction(at, parent, name).locks).await?;
+            set.call(orphans, root, &[], link).await;
+            has_removed |= !set.call(all, root, &[], unlink).await.succeeded().is_empty();
+            set.unlock(held);
         }
-        has_removed
+        Ok(has_removed)
     }
 }

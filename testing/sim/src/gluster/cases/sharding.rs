@@ -316,3 +316,11 @@ fn a_half_renamed_file_keeps_a_name_although_its_size_was_stored() {
          mend; cut b1; c0 Write e/c; mend; cut b2; c0 Write d/c",
     );
 }
+
+#[test]
+fn the_temporary_name_of_an_orphaned_handle_is_removed() {
+    check(
+        &sharded(1, Replication::Single),
+        "c0 Write a w1; on c0>b0 Unlink #0/a: kill b0 then on Link internal/#1.0: kill c0; c0 Unlink a; wait 1500",
+    );
+}
