@@ -25,7 +25,7 @@ use crate::deferral::Effect;
 use crate::handle::Fds;
 use crate::inode::FILE;
 use crate::layout::{HashRange, LAYOUT, Layout, MDS};
-use crate::replicate::{HeldLocks, Loc, Replies, Transaction};
+use crate::replicate::{HeldLocks, Loc, Replicate, Replies, Transaction};
 use crate::{Errno, Handle, Inode};
 
 fn caller(header: &Header<'_>, (s, nsec): (i64, u32), changes: u32) -> Caller<'static> {
@@ -107,12 +107,19 @@ impl Volume {
         let hashed: usize = index(first)?;
         let apply = async |target: &Target<'_>| {
             let at: usize = index(target)?;
-            self.outlast_outage(async || match header.kind {
+            let attempt = async || match header.kind {
                 Kind::Create => Box::pin(self.create_deferred(at, header, effect, handle)).await,
                 Kind::MkDir => Box::pin(self.mkdir_deferred(at, header, target, at == hashed)).await,
                 Kind::Unlink => Box::pin(self.unlink_deferred(at, header)).await,
                 Kind::RmDir => Box::pin(self.rmdir_deferred(at, header)).await,
                 Kind::SetAttr => Box::pin(self.set_deferred(at, header, effect)).await,
+            };
+            self.outlast_outage(async || {
+                let outcome: Result<(), Errno> = attempt().await;
+                if outcome.is_err() && Box::pin(self.align_replicas(at, header)).await {
+                    return attempt().await;
+                }
+                outcome
             })
             .await
         };
@@ -138,6 +145,18 @@ impl Volume {
         }
         guard.into_iter().for_each(|held| self.subvolumes[hashed].unlock(held));
         outcome
+    }
+
+    /// Makes the bricks agree on the name of an operation that has failed, and returns whether they do. It can then
+    /// succeed on all of them, which needs no source among the directory's copies.
+    async fn align_replicas(&self, at: usize, header: &Header<'_>) -> bool {
+        let set: &Replicate = &self.subvolumes[at];
+        set.snapshot_connections().still_connected().len() == set.replica_count()
+            && match header.kind {
+                Kind::Create | Kind::MkDir => set.heal_name(header.parent, &header.name).await.is_ok(),
+                Kind::Unlink | Kind::RmDir => set.finish_removal(header.parent, &header.name).await.is_ok(),
+                Kind::SetAttr => false,
+            }
     }
 
     async fn create_deferred(
@@ -234,6 +253,7 @@ impl Volume {
         }
         if !self.subvolumes[at].is_undisturbed(&header.gfid) {
             // Each brick may have missed another unlink, so that too few copies are empty.
+            Box::pin(self.subvolumes[at].finish_removals_in(header.gfid)).await?;
             let _ = Box::pin(self.subvolumes[at].heal_now(header.gfid)).await;
         }
         self.send_rmdir(

@@ -61,3 +61,14 @@ fn a_walk_does_not_hide_a_dirty_file_from_self_heal() {
         "c0 Write a; c0 Write b; on c0>b1 Write: kill c0; c0 Write b w0; c0 Stat a + Stat b + Chmod a",
     );
 }
+
+#[test]
+fn a_stale_entry_on_the_only_source_does_not_fail_an_rmdir() {
+    check(
+        &Shape { writes_behind: true, defers_after: Some(0), ..volume(1, Three) },
+        "c0 List
+         on c0>b1 MkDir: kill b1 then on c0>b0 XattrOp #0 dirty [0, 0, -1]: kill b0 \
+            then on c0>b2 Unlink: kill b2 then on self-heal: kill b0
+         c0 Mkdir d + Write d/a + Write d/b + Unlink d/a + Unlink d/b + Rmdir d + Write a + Mkdir e",
+    );
+}

@@ -30,7 +30,7 @@ impl Replicate {
     /// # Errors
     /// EIO in a gfid or type split-brain; ENOTCONN if a required brick is down; EAGAIN if another name must
     /// be healed first.
-    pub(in crate::replicate) async fn heal_name(&self, directory: Gfid, name: &[u8]) -> Result<(), Errno> {
+    pub async fn heal_name(&self, directory: Gfid, name: &[u8]) -> Result<(), Errno> {
         self.heal_name_by(&self.start_heal_job(directory)?, name, None).await.map_err(ResolveError::errno)
     }
 

@@ -1,0 +1,46 @@
+//! Removes names that the holder of a directory's write delegation knows to be removed. The changelogs may have no
+//! source, or the wrong one, if bricks have failed in turn, and a heal would then bring such a name back.
+
+use gluster_format::Gfid;
+
+use super::{BrickCopy, HealJob};
+use crate::Errno;
+use crate::brick_set::BrickSet;
+use crate::replicate::{Loc, Replicate};
+use crate::volume::optional;
+
+impl Replicate {
+    /// Removes a name if a quorum lacks it. Otherwise a power cut may have undone a rename, and the name be needed.
+    pub async fn finish_removal(&self, directory: Gfid, name: &[u8]) -> Result<(), Errno> {
+        let job: HealJob = self.start_heal_job(directory)?;
+        let lookups: Vec<Result<BrickCopy, Errno>> = self.lookup_copies(Loc::Name(directory, name)).await;
+        self.check_connections(&job)?;
+        let lacks = |brick: &usize| matches!(lookups[*brick], Err(Errno::NOENT | Errno::STALE));
+        let lacking: BrickSet = job.members.iter().filter(lacks).collect();
+        if self.has_quorum(lacking) {
+            for (brick, old) in lookups.iter().enumerate() {
+                self.replace_entry(&job, brick, name, old.as_ref().ok(), None).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes the stale entries from all copies of a directory that is known to be empty. Does nothing unless all
+    /// bricks are connected.
+    pub async fn finish_removals_in(&self, directory: Gfid) -> Result<(), Errno> {
+        if !self.can_heal() || self.up() != self.all() {
+            return Ok(());
+        }
+        for brick in self.all().iter() {
+            let Some(mut list) = optional(self.healer(brick).open_directory(directory).await)? else {
+                continue;
+            };
+            while let Some(names) = list.next_names().await? {
+                for name in names {
+                    optional(self.finish_removal(directory, &name).await)?;
+                }
+            }
+        }
+        Ok(())
+    }
+}
