@@ -172,18 +172,22 @@ impl Brick {
             return Err(Errno::MLINK.into());
         }
         let file = object.pin()?;
+        let (key, value) = brick::gfid2path(&directory.gfid, &request.new_name);
         let link = || {
+            // As in a rename, the record comes before the name.
+            object.set_xattr(&key, &value, XattrFlags::empty())?;
             let _credentials = CredentialsGuard::assume(call.caller);
             file.link(&directory.fd, &request.new_name)
         };
-        match link() {
-            Err(Errno::EXIST) if self.replace_link_file(&directory, &request.new_name, &request.xdata)? => {
-                link()?
-            }
-            other => other?,
+        let linked: Result<()> = link().or_else(|errno| match errno {
+            Errno::EXIST if self.replace_link_file(&directory, &request.new_name, &request.xdata)? => link(),
+            _ => Err(errno),
+        });
+        if linked.is_err() && self.resolve(&directory.gfid, &request.new_name) != Ok(Some(request.gfid)) {
+            // Readers skip a stale record.
+            let _ = object.remove_xattr(&key);
         }
-        let (key, value) = brick::gfid2path(&directory.gfid, &request.new_name);
-        object.set_xattr(&key, &value, XattrFlags::empty())?;
+        linked?;
         let attributes = self.touch(call, &object, request.gfid, TimeScope::Inode)?;
         let parent_post = self.touch(call, &directory.object(), directory.gfid, TimeScope::Parent)?;
         self.invalidate_others(call.client.id, request.gfid, UP_NLINK_FLAGS, &attributes, &[&parent_post]);
