@@ -5,6 +5,7 @@ mod buffering;
 mod deferral;
 mod dispersal;
 mod distribution;
+mod healing;
 mod migrating_xattrs;
 mod replication;
 mod sharding;

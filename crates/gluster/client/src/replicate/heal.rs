@@ -196,8 +196,10 @@ impl Replicate {
         // of that remains once the file is healed.
         let named: BrickSet = job.members.iter().filter(|at| copies[*at].attributes.nlink > 0).collect();
         if let Some(member) = named.iter().next().filter(|_| named != job.members) {
-            // If this fails, only `heal full` repairs the name.
-            let _ = Box::pin(self.heal_path(member, gfid)).await;
+            // The file's changelog is its claim to the name. After any other failure, only `heal full` repairs the name.
+            if Box::pin(self.heal_path(member, gfid)).await == Err(Errno::NOTCONN) {
+                return Err(Errno::NOTCONN);
+            }
         }
         if job.is_partial() {
             counters.retain(|counter| !blamed(&copies, *counter).intersection(job.members).is_empty());

@@ -275,7 +275,9 @@ impl Replicate {
             let is_suspect =
                 sources_without_name.difference(self.accused(&replies, TransactionType::Data)).is_empty();
             let may_be_outvoted = self.intersects_every_quorum(self.all().difference(answers.absent()));
-            return Err(if is_suspect && may_be_outvoted { Errno::NOTCONN } else { Errno::NOENT });
+            let is_open: bool = is_suspect && may_be_outvoted
+                || Box::pin(self.may_be_last_name(replies[0].0, replies[0].1.body.pre.gfid)).await;
+            return Err(if is_open { Errno::NOTCONN } else { Errno::NOENT });
         }
         let deciding = if sources_with_name.is_empty() { bricks_of(&replies) } else { sources_with_name };
         if differ(&replies, deciding, |found| found.gfid) {

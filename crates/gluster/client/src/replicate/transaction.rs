@@ -133,7 +133,7 @@ impl Replicate {
         if let Some(target) = transaction.removed_directory()
             && matches!(request(0), Request::Rename(_))
         {
-            Box::pin(self.check_sources_are_empty(target)).await?;
+            Box::pin(self.check_removable(target)).await?;
         }
         let marked = if held.members.intersection(held.connected.still_connected()) == self.all() {
             None

@@ -131,6 +131,7 @@ impl Volume {
             self.keep_open(caller, target).await?;
             survivors = self.subvolumes[target.subvolume()].prepare_removal(target).await?;
         }
+        let linked: BrickSet = self.subvolumes[source.subvolume()].prepare_rename(&source).await;
         let files = self.pin_files(&source, target.as_ref()).await?;
         let done = match self.protect_both(&old, &new).await {
             Ok(names) => {
@@ -144,6 +145,7 @@ impl Volume {
         };
         files.into_iter().for_each(|(at, held)| self.subvolumes[at].unlock(held));
         done?;
+        self.subvolumes[source.subvolume()].record_removal(linked, source.gfid, (old.parent, old.name)).await;
         if let Some(target) = target {
             target.note_unlink(names);
             self.subvolumes[target.subvolume()]

@@ -162,26 +162,28 @@ impl Replicate {
     /// lose the file and leave that link with stale copies, so one of them parks it.
     /// Returns the bricks on which to [record the removal](Self::record_removal).
     pub async fn prepare_removal(&self, file: &Inode) -> Result<BrickSet, Errno> {
-        if file
-            .readable(self.index)
-            .is_none_or(|known| known.data == self.data_bricks() && self.up() == self.all())
-        {
-            return Ok(BrickSet::NONE);
-        }
-        let Ok(job) = self.start_heal_job(file.gfid) else { return Ok(BrickSet::NONE) };
-        let lookups: Vec<Result<BrickCopy, Errno>> =
-            Box::pin(self.lookup_copies(Loc::Inode(file.gfid))).await;
+        let lookups: Vec<Result<BrickCopy, Errno>> = self.copies_if_degraded(file).await;
+        Box::pin(self.record_last_links(file.gfid, &lookups)).await;
         let copies = || lookups.iter().flatten();
         let good = || {
             let unblamed = self
                 .data_bricks()
                 .iter()
                 .filter(|brick| !copies().any(|it| it.blames(*brick, TransactionType::Data)));
-            unblamed.filter_map(|brick| Some((brick, lookups[brick].as_ref().ok()?)))
+            unblamed.filter_map(|brick| Some((brick, lookups.get(brick)?.as_ref().ok()?)))
         };
         let has_missed_link: bool =
             copies().any(|it| it.attributes.nlink > 1) && good().all(|(_, it)| it.attributes.nlink == 1);
-        if let Some((brick, copy)) = good().next().filter(|_| has_missed_link) {
+        // The only good copy is unreachable, and its brick may return in time for the removal.
+        if has_missed_link
+            && good().next().is_none()
+            && lookups.iter().any(|it| matches!(it, Err(Errno::NOTCONN)))
+        {
+            return Err(Errno::NOTCONN);
+        }
+        if let Some((brick, copy)) = good().next().filter(|_| has_missed_link)
+            && let Ok(job) = self.start_heal_job(file.gfid)
+        {
             Box::pin(self.park(&job, brick, copy)).await?;
         }
         Ok(tombstones::survivors(&lookups))

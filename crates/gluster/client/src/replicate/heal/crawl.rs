@@ -139,15 +139,14 @@ impl Replicate {
         if is_full {
             self.full_crawl(member).await?;
         } else {
+            // An interrupted name heal may have staged a file, whose claim to the name rests on its changelog.
+            self.name_parked_on_others(member).await;
             self.index_crawl(member).await?;
             if self.crawl_progress() == CrawlStats::default() {
                 self.name_parked_inodes(member).await?;
                 self.clean_anonymous_dir(member).await?;
             } else {
-                for sink in self.up().iter().filter(|sink| *sink != member) {
-                    // A sink that is lost now does this in its own next crawl.
-                    let _ = self.name_parked_inodes(sink).await;
-                }
+                self.name_parked_on_others(member).await;
             }
         }
         if let Some(before) = blame {
@@ -155,6 +154,13 @@ impl Replicate {
             let _ = Box::pin(self.clear_thin_arbiter(member, before)).await;
         }
         Ok(self.crawl_progress())
+    }
+
+    async fn name_parked_on_others(&self, member: usize) {
+        for sink in self.up().iter().filter(|sink| *sink != member) {
+            // A sink that is lost now does this in its own next crawl.
+            let _ = self.name_parked_inodes(sink).await;
+        }
     }
 
     /// Walks a brick's whole tree and heals every name and inode.

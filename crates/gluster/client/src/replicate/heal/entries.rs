@@ -12,6 +12,7 @@ use super::{BrickCopy, HealJob, HealOutcome, blamed};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::healer_client::DirectoryReader;
+use crate::inode::DIRECTORY;
 use crate::replicate::{Loc, Lock, Replicate, TransactionType};
 
 /// The XATTROP xdata key that makes a brick purge the directory's granular index once its changelog is zero.
@@ -38,23 +39,30 @@ impl Replicate {
         if job.is_partial() && sources == job.members { Err(Errno::NOTCONN) } else { Ok(sources) }
     }
 
-    /// Fails with ENOTEMPTY if a locked directory has stale copies, and entries in a good one.
-    pub(in crate::replicate) async fn check_sources_are_empty(&self, directory: Gfid) -> Result<(), Errno> {
+    /// Fails with ENOTEMPTY if a directory needs healing, and has entries in a good copy or in too many for a quorum.
+    /// Its removal would take effect on only some bricks.
+    pub async fn check_removable(&self, directory: Gfid) -> Result<(), Errno> {
         let copies: Vec<Result<BrickCopy, Errno>> = self.lookup_copies(Loc::Inode(directory)).await;
         let is_blamed =
             |brick: usize| copies.iter().flatten().any(|it| it.blames(brick, TransactionType::Entry));
-        if !self.all().iter().any(is_blamed) {
+        let is_dirty: bool = copies.iter().flatten().any(|it| it.dirty[TransactionType::Entry as usize] != 0);
+        if !is_dirty && !self.all().iter().any(is_blamed) {
             return Ok(());
         }
-        for source in self.all().iter().filter(|brick| copies[*brick].is_ok() && !is_blamed(*brick)) {
-            let mut list: DirectoryReader = self.healer(source).open_directory(directory).await?;
+        let mut occupied: BrickSet = BrickSet::NONE;
+        for brick in self.all().iter().filter(|brick| copies[*brick].is_ok()) {
+            let mut list: DirectoryReader = self.healer(brick).open_directory(directory).await?;
             while let Some(names) = list.next_names().await? {
                 if !names.is_empty() {
-                    return Err(Errno::NOTEMPTY);
+                    occupied = occupied.with(brick);
+                    break;
                 }
             }
         }
-        Ok(())
+        if !occupied.iter().all(is_blamed) || !self.has_quorum(self.all().difference(occupied)) {
+            return Err(Errno::NOTEMPTY);
+        }
+        if self.has_quorum(self.up().difference(occupied)) { Ok(()) } else { Err(Errno::NOTCONN) }
     }
 
     async fn heal_entries_locked(&self, job: &HealJob) -> Result<HealOutcome, Errno> {
@@ -92,7 +100,10 @@ impl Replicate {
             }
             self.undo_pending(job, &copies, counters, BrickSet::NONE, &xdata).await
         };
-        self.with_lock(job, self.directory_lock(directory), finish).await.map(|()| HealOutcome::DONE)
+        self.with_lock(job, self.directory_lock(directory), finish).await?;
+        // Blame that a power cut brought back would condemn the names that the former sinks have gained since.
+        self.flush_copies(job, DIRECTORY, sources).await;
+        Ok(HealOutcome::DONE)
     }
 
     /// Heals every name that any brick lists, or has in its granular index. A failure on one name does not

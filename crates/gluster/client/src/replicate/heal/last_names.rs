@@ -4,7 +4,7 @@ use futures_util::future::join;
 use gluster_format::Gfid;
 
 use super::names::{holders, with_gfid};
-use super::tombstones::was_removed;
+use super::tombstones::{was_on, was_removed};
 use super::{BrickCopy, HealJob};
 use crate::Errno;
 use crate::brick_set::BrickSet;
@@ -51,8 +51,8 @@ impl Replicate {
                 copies.push((sink, copy));
                 continue;
             }
-            // The arbiter takes its rename back, or it could later vouch for the absence of both names.
-            if copies.is_empty()
+            // A source takes its rename back, or it could later vouch for the absence of both names.
+            if (copies.is_empty() || copy.kind() == DIRECTORY)
                 && sources.contains(sink)
                 && let Some(home) = Box::pin(self.entry_missing_on(sink, gfid)).await
                 && Box::pin(self.move_name(job, sink, gfid, (job.gfid, name), (home.0, &home.1), &home))
@@ -102,7 +102,8 @@ impl Replicate {
                     .await?;
                 return Ok(true);
             }
-            if copies.is_empty() {
+            // If the other name is preferred but still taken here, the file is parked until the heal of that name.
+            if copies.is_empty() && !(prefers_other && self.self_heal.uses_anonymous_inodes()) {
                 copies.push((sink, copy));
             }
         }
@@ -174,7 +175,7 @@ impl Replicate {
             copies
                 .iter()
                 .flatten()
-                .all(|copy| copy.tombstones.is_empty() && copy.blames(brick, TransactionType::Data))
+                .all(|copy| !was_on(copy, brick) && copy.blames(brick, TransactionType::Data))
         };
         // Any removal would then have needed both holders for its quorum.
         let was_nowhere_else: bool =
@@ -191,6 +192,24 @@ impl Replicate {
         let is_vouched_for: bool = claims.is_empty() && sources_there.contains(holder);
         (is_alive && is_doomed && is_there)
             .then_some(DoomedEntry { entry: (directory, name), is_vouched_for })
+    }
+
+    /// Whether a brick is down, and a connected one other than `sink` has the inode `gfid` under a parked or stale name.
+    /// Its name on `sink` may then be the last, which only the absent brick can tell.
+    pub(in crate::replicate) async fn may_be_last_name(&self, sink: usize, gfid: Gfid) -> bool {
+        let up: BrickSet = self.up();
+        if up == self.all() || !self.intersects_every_quorum(self.all().difference(up).with(sink)) {
+            return false;
+        }
+        for holder in up.iter().filter(|brick| *brick != sink) {
+            if let Some(entry) = self.locate(holder, gfid).await
+                && (self.is_anonymous_dir(entry.0)
+                    || self.is_stale_entry(holder, &entry, gfid).await == Some(true))
+            {
+                return true;
+            }
+        }
+        false
     }
 
     /// Whether a data brick has a good copy of `file`, and none has a name for it that is neither parked nor stale.

@@ -75,7 +75,7 @@ impl Replicate {
         named.find(|place| self.intersects_every_quorum(holders(place))).cloned()
     }
 
-    /// Repeats on `sink` a source's rename of the inode `gfid` from `name` over another inode, and returns whether
+    /// Repeats on `sink` a source's rename of the inode `gfid` from `name`, and returns whether
     /// it has. If the sink only lost `name`, it could outvote the source for the new name, with an absent brick.
     pub(super) async fn complete_rename(
         &self,
@@ -94,6 +94,13 @@ impl Replicate {
         let rename = async {
             let lookups: Vec<Result<BrickCopy, Errno>> = self.lookup_copies(Loc::Name(new.0, &new.1)).await;
             let has_inode = |brick: usize| lookups[brick].as_ref().is_ok_and(|it| it.attributes.gfid == gfid);
+            if has_inode(holder) && matches!(lookups[sink], Err(Errno::NOENT)) {
+                return match self.rename_on(job, sink, (job.gfid, name), (new.0, &new.1)).await {
+                    Err(Errno::NOTCONN) => Err(Errno::NOTCONN),
+                    // The sink may lack the new directory, or still have it below the renamed one.
+                    renamed => Ok(renamed.is_ok()),
+                };
+            }
             let Some(replaced) = with_gfid(&lookups[sink]).filter(|_| has_inode(holder) && !has_inode(sink))
             else {
                 return Ok(false);

@@ -97,6 +97,11 @@ impl Replicate {
         let wanted = source.and_then(found);
         let have = wanted.map_or(BrickSet::NONE, |wanted| holders(&lookups, wanted));
         for sink in job.members.difference(have).iter() {
+            if let Some(old) = found(sink)
+                && Box::pin(self.may_be_last_name(sink, old.attributes.gfid)).await
+            {
+                return Err(Errno::NOTCONN.into());
+            }
             if let Some(old) = found(sink).filter(|_| job.is_partial())
                 && Box::pin(self.complete_rename(job, sink, name, old.attributes.gfid)).await?
             {

@@ -1,0 +1,94 @@
+//! Regression scripts for faults that strike a replica set before it has healed an earlier one.
+
+use super::Replication::{Arbiter, Three, TwoAuto};
+use super::{Shape, check, volume};
+
+#[test]
+fn cleared_blame_does_not_return_after_a_power_cut() {
+    check(
+        &volume(1, TwoAuto),
+        "on c0>b1 MkDir: kill b0; c0 Mkdir d; c0 Mkdir d/e; c2 heal b1; power b1; cut b1 c0
+         c0 Write d/e/a &; c1 Stat d/e",
+    );
+}
+
+#[test]
+fn a_staged_file_gets_its_name_before_its_data() {
+    check(
+        &Shape { mounts_heal: true, ..volume(1, TwoAuto) },
+        "c0 Write b w1; sync; c0 Rename b a; c0 Write b; cut b1; c0 Write b s; power b1; mend
+         within 12: kill c1; c1 Write b t0",
+    );
+}
+
+#[test]
+fn an_unlink_on_one_of_two_bricks_leaves_a_tombstone() {
+    check(
+        &volume(1, TwoAuto),
+        "c0 Mkdir d; c0 Write a w0; c0 Write d/a; cut b1; on XattrOp #1 dirty [0, 0, -1]: kill c0
+         c0 Rename d/a a; mend; within 2: cut b1; c1 Unlink d/a",
+    );
+}
+
+#[test]
+fn a_name_that_the_arbiter_vouches_for_beats_a_former_one() {
+    check(
+        &volume(1, Arbiter),
+        "c0 Write b w0 s; c0 Mkdir d; c0 Write a w0 s; cut b1; c1 Rename a b; on c1>b0 Rename: kill c1
+         c1 Rename b d/b; mend; cut b0; c0 Write d/b",
+    );
+}
+
+#[test]
+fn two_bricks_do_not_remove_both_names_of_a_rename() {
+    check(
+        &volume(1, Three),
+        "c0 Mkdir e; c0 Write b w0 s; cut b0; on c0>b2 XattrOp #0 dirty [0, 0, -1]: cut b2; c0 Rename b e/b
+         mend; cut b2; c1 Write e/a; mend; cut b1; c0 Write e/b; c2 heal b2",
+    );
+}
+
+#[test]
+fn a_directory_that_loses_a_renames_target_moves_back() {
+    check(
+        &volume(1, Three),
+        "c0 Mkdir d; c0 Mkdir e; c0 Write d/a s; cut b1; c0 Write b; on c0>b0 Rename: cut b2, kill c0
+         c0 RenameDirectory d e; mend; c1 Stat e; cut b2; c1 Write c; mend; cut b1; c1 Mkdir d",
+    );
+}
+
+#[test]
+fn a_sink_that_loses_an_old_name_gets_the_new_one() {
+    check(
+        &volume(1, Arbiter),
+        "c0 Mkdir d; c0 Mkdir e; c0 Write d/a s; mend; cut b1; c0 Write b; on Rename #: kill c0
+         c0 RenameDirectory d e/e; mend; cut b0; c1 Rmdir d; mend; cut b2; c0 Rmdir e/e",
+    );
+}
+
+#[test]
+fn an_unacknowledged_unlink_does_not_revive_a_former_name() {
+    check(
+        &volume(1, Three),
+        "c0 Mkdir d; c0 Write d/a; cut b0; c0 Write d/a w0; c0 Write d/c; mend; cut b1; c0 Rename d/a b; mend
+         on c0>b1 Link: cut b2 then on b1 XattrOp #0 dirty [0, 0, -1]: kill c0; c0 Unlink b",
+    );
+}
+
+#[test]
+fn a_rename_keeps_a_directory_with_half_of_another_rename() {
+    check(
+        &volume(1, Three),
+        "c0 Mkdir d; c0 Mkdir e; cut b0; c0 Write d/a w0 s; on c0>b1 Rename: kill c0; c0 Rename d/a e/a
+         mend; cut b2; c0 Write d/c; mend; c1 RenameDirectory d e",
+    );
+}
+
+#[test]
+fn a_rename_between_subvolumes_keeps_the_only_good_copy() {
+    check(
+        &volume(2, Arbiter),
+        "c0 Mkdir d; c1 Write d/a w0; cut b1; c0 Write b w0 s; mend
+         on c0>b1 EntryLk #1: cut b0 then on c0>b1 Lookup #4: mend; c0 Rename b d/a",
+    );
+}
