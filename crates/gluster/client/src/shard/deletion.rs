@@ -266,6 +266,9 @@ impl Sharding {
                 }
             };
             geometry = geometry.into_iter().chain([marked]).max_by_key(|geometry| geometry.shards().end);
+        } else if let (Some(directory), Some(Removal { parent: None, geometry, .. })) = (directory, removal) {
+            // The marker could not be stored earlier. If it still cannot, only this client knows of the file.
+            let _ = Box::pin(self.write_marker(directory, &name, geometry)).await;
         }
         let Some(geometry) = geometry else { return Ok(Outcome::Done) };
         let parent: Option<Gfid> = removal.and_then(|removal| removal.parent);

@@ -324,3 +324,11 @@ fn the_temporary_name_of_an_orphaned_handle_is_removed() {
         "c0 Write a w1; on c0>b0 Unlink #0/a: kill b0 then on Link internal/#1.0: kill c0; c0 Unlink a; wait 1500",
     );
 }
+
+#[test]
+fn a_marker_that_could_not_be_stored_is_stored_later() {
+    check(
+        &sharded(1, Replication::TwoAuto),
+        "c1 Unlink a; on c0>b0 Unlink #0/a: kill b0 then on Link internal/#1.0: kill c0; c0 Unlink a",
+    );
+}
