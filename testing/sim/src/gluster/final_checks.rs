@@ -86,7 +86,8 @@ impl Runner {
         false
     }
 
-    pub fn crawl(&mut self, brick: usize, is_full: bool) {
+    /// Returns whether the crawl has healed anything.
+    pub fn crawl(&mut self, brick: usize, is_full: bool) -> bool {
         let place = BrickPosition {
             subvolume: brick / self.shape.replicas(),
             replica: brick % self.shape.replicas(),
@@ -96,6 +97,7 @@ impl Runner {
         });
         self.world.lock().note(|| format!("== sweep of b{brick}, full {is_full}: {sweep:?}"));
         self.wait(20 * MS);
+        sweep.is_ok_and(|stats| stats.healed > 0)
     }
 
     /// At the end of a simulation, runs index crawls until all changelogs are clean. The bricks' indices must
