@@ -157,6 +157,9 @@ impl Volume {
                     if copy.has_name(parent, name).await? {
                         continue;
                     }
+                    if Box::pin(copy.subvolume().unpark_directory(copy.gfid, parent, name)).await? {
+                        return Err(Errno::AGAIN);
+                    }
                     let member = found.readable.data.iter().next().unwrap_or_default();
                     return Ok(Some(copy.subvolume().locate(member, copy.gfid).await.ok_or(Errno::AGAIN)?));
                 }

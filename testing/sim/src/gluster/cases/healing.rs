@@ -92,3 +92,75 @@ fn a_rename_between_subvolumes_keeps_the_only_good_copy() {
          on c0>b1 EntryLk #1: cut b0 then on c0>b1 Lookup #4: mend; c0 Rename b d/a",
     );
 }
+
+#[test]
+fn a_rename_that_the_first_brick_made_alone_prevails() {
+    check(
+        &volume(1, TwoAuto),
+        "c0 Mkdir d; c0 Write a w0; c0 Write d/a; cut b1; on XattrOp #1 dirty [0, 0, -1]: kill c0
+         c0 Rename d/a a; c0 Unlink d/a; within 2: cut b1; c1 Unlink d/a",
+    );
+}
+
+#[test]
+fn the_old_name_of_an_undecided_rename_is_not_free() {
+    check(
+        &volume(1, Three),
+        "c0 Mkdir d; c0 Mkdir e; c0 Mkdir e/e; c0 Write d/a s; cut b1; c0 Write b; on Rename #: kill c0
+         c0 RenameDirectory d e/e; mend; cut b0; c1 Rmdir d",
+    );
+}
+
+#[test]
+fn a_stale_link_is_not_renamed_to_another_stale_one() {
+    check(
+        &volume(1, Three),
+        "c1 Mkdir d; c0 Mkdir e; c0 Write d/a; c0 Link d/a e/a; cut b0; c0 Write d/a w0 s; c0 Unlink e/a
+         mend; cut b2; c0 Unlink d/a; mend; cut b1; c0 Unlink e/a",
+    );
+}
+
+#[test]
+fn undoing_a_rename_restores_the_directory_that_a_majority_has() {
+    check(
+        &volume(1, Arbiter),
+        "c0 Mkdir d; c0 Mkdir e; cut b0; c0 Write a; on c0>b2 Rename: kill c0; c0 RenameDirectory e d; mend
+         c1 Stat e; mend; cut b1; c1 Rmdir d",
+    );
+}
+
+#[test]
+fn a_file_with_three_stale_names_keeps_one() {
+    check(
+        &volume(1, Arbiter),
+        "c0 Mkdir d; c0 Write a w0 s; cut b1; c1 Rename a b; on c1>b0 Rename: kill c1; c1 Rename b d/b
+         mend; cut b0; c0 Write d/b; mend; cut b2; c0 Unlink c",
+    );
+}
+
+#[test]
+fn a_file_with_three_names_loses_the_oldest() {
+    check(
+        &volume(1, Arbiter),
+        "c0 Mkdir d; c0 Write d/b w0; c0 Write a w0; cut b1; c0 Rename a d/a; on Rename: kill b2
+         c1 Rename d/a d/b; mend; cut b2; c0 Unlink d/c",
+    );
+}
+
+#[test]
+fn undoing_a_rename_leaves_a_source_with_its_target_name() {
+    check(
+        &volume(1, Arbiter),
+        "c0 Mkdir d; c0 Write d/b w0; c0 Write a w0; cut b1; c0 Rename a d/a; on Rename: kill b2
+         c1 Rename d/a d/b; mend; within 2: cut b2 then on Lookup: mend, cut b2; c1 Unlink d/b",
+    );
+}
+
+#[test]
+fn a_directory_returns_from_a_parked_tree() {
+    check(
+        &volume(2, Three),
+        "c0 Mkdir e; c0 Mkdir e/e; cut b1; c0 RenameDirectory e/e d; c0 Rmdir e; on >b0 RmDir #0/d: kill c0
+         c0 Rmdir d; mend; cut b2; c0 Unlink c",
+    );
+}

@@ -86,13 +86,13 @@ impl Replicate {
             if prefers_other
                 && matches!(self.lookup_copies(Loc::Name(other.0, &other.1)).await[sink], Err(Errno::NOENT))
             {
-                // This brick may have to serve alone before the other inode has taken `name`, so it keeps the name until
+                // This brick may be the only source before the other inode has taken `name`, so it keeps the name until
                 // then. That needs quorum and changelog to decide between the two inodes.
                 let alone: BrickSet = BrickSet::one(sink);
                 if !copies.is_empty()
                     && copy.kind() != DIRECTORY
-                    && self.has_quorum(alone)
-                    && self.intersects_every_quorum(alone)
+                    && (self.replica_count() > 2
+                        || self.has_quorum(alone) && self.intersects_every_quorum(alone))
                     && !self.direction(parent, TransactionType::Entry).sources.is_empty()
                 {
                     Box::pin(self.add_name(job, sink, copy, &other)).await?;
@@ -114,7 +114,7 @@ impl Replicate {
     /// exactly one of the bricks in `others` has a name for the inode, other than a parked, removed or stale one.
     ///
     /// With more than two bricks, both that brick and the one being healed may have missed a real removal.
-    /// One of the two must therefore be a heal source, unless the rest have parked the inode or missed its creation,
+    /// One of the two must therefore be a heal source, unless the rest still have the inode or missed its creation,
     /// and no source may have removed it. `sources` are the heal sources of the directory of the entry `healed`.
     async fn doomed_entry(
         &self,
@@ -138,22 +138,11 @@ impl Replicate {
             places.push((holder, self.healer(holder).locate(gfid, is_void).await?));
         }
         places.retain(|(_, entry)| !is_void(entry));
-        // A healer has taken the name from the remaining bricks. An unlink parks a file only if a brick with
-        // another name for it lacks good data.
-        let has_good_data = |brick: usize| {
-            self.data_bricks().contains(brick)
-                && !copies.iter().flatten().any(|it| it.blames(brick, TransactionType::Data))
-        };
-        let is_parked_on_rest: bool = named == others
-            && matches!(places[..], [(holder, _)] if has_good_data(holder))
-            && self.all().difference(others).iter().all(has_good_data);
+        // A removal takes a file from some brick, or leaves a tombstone if it parks the file.
+        let is_everywhere: bool = named == others
+            && !copies.iter().flatten().any(|copy| self.all().iter().any(|brick| was_on(copy, brick)));
         if places.len() == 2 && places[0].1 != places[1].1 {
-            // The name on a brick that has missed an earlier rename is going to be removed too.
-            for (holder, entry) in std::mem::take(&mut places) {
-                if !self.is_stale_entry(holder, &entry, gfid).await? {
-                    places.push((holder, entry));
-                }
-            }
+            places = Box::pin(self.without_former_name(places, gfid, &copies)).await.ok()?;
         }
         let [(holder, (directory, name))]: [(usize, Dentry); 1] = places.try_into().ok()?;
         let job = self.start_heal_job(directory).ok()?;
@@ -181,7 +170,7 @@ impl Replicate {
         let was_nowhere_else: bool =
             !lacking.is_empty() && witnesses.is_empty() && lacking.iter().all(never_had_it);
         let is_alive: bool = (self.replica_count() == 2
-            || is_parked_on_rest
+            || is_everywhere
             || was_nowhere_else
             || !sources.difference(others).is_empty()
             || sources_there.contains(holder))
@@ -194,7 +183,34 @@ impl Replicate {
             .then_some(DoomedEntry { entry: (directory, name), is_vouched_for })
     }
 
-    /// Whether a brick is down, and a connected one other than `sink` has the inode `gfid` under a parked or stale name.
+    /// When three bricks have an inode under three names, one has missed an earlier rename. Drops that brick from
+    /// `places`, the names on two of them. Returns none if it is the third brick, and a later name is available.
+    async fn without_former_name(
+        &self,
+        mut places: Vec<(usize, Dentry)>,
+        gfid: Gfid,
+        copies: &[Result<BrickCopy, Errno>],
+    ) -> Result<Vec<(usize, Dentry)>, Errno> {
+        // A rename sets the ctime.
+        let ctime = |brick: usize| {
+            copies[brick].as_ref().ok().map(|it| (it.attributes.ctime, it.attributes.ctime_nsec))
+        };
+        places.sort_by_key(|(holder, _)| ctime(*holder));
+        let is_third_oldest: bool = self.all().iter().any(|brick| ctime(brick) < ctime(places[0].0));
+        let mut current: Vec<(usize, Dentry)> = Vec::new();
+        for (holder, entry) in &places {
+            let (sources, claimants): (BrickSet, Vec<Gfid>) = self.claimants(entry).await?;
+            if is_third_oldest && claimants.is_empty() && self.self_heal.uses_anonymous_inodes() {
+                return Ok(Vec::new());
+            }
+            if sources.contains(*holder) || claimants.contains(&gfid) {
+                current.push((*holder, entry.clone()));
+            }
+        }
+        Ok(if current.is_empty() { places.split_off(1) } else { current })
+    }
+
+    /// Whether a brick is down, and a connected one other than `sink` has the inode `gfid` under a name that may not last.
     /// Its name on `sink` may then be the last, which only the absent brick can tell.
     pub(in crate::replicate) async fn may_be_last_name(&self, sink: usize, gfid: Gfid) -> bool {
         let up: BrickSet = self.up();
@@ -202,9 +218,14 @@ impl Replicate {
             return false;
         }
         for holder in up.iter().filter(|brick| *brick != sink) {
-            if let Some(entry) = self.locate(holder, gfid).await
-                && (self.is_anonymous_dir(entry.0)
-                    || self.is_stale_entry(holder, &entry, gfid).await == Some(true))
+            let Some(entry) = self.locate(holder, gfid).await else { continue };
+            if self.is_anonymous_dir(entry.0) {
+                return true;
+            }
+            let lookups: Vec<Result<BrickCopy, Errno>> =
+                self.lookup_copies(Loc::Name(entry.0, &entry.1)).await;
+            if !lookups[sink].as_ref().is_ok_and(|it| it.attributes.gfid == gfid)
+                && matches!(self.is_stale_entry(holder, &entry, gfid).await, Ok(true) | Err(Errno::NOTCONN))
             {
                 return true;
             }
@@ -220,8 +241,7 @@ impl Replicate {
         let named: BrickSet = self.data_bricks().iter().filter(is_named).collect();
         for brick in named.iter() {
             let Some(entry) = self.locate(brick, gfid).await else { return false };
-            if !self.is_anonymous_dir(entry.0) && self.is_stale_entry(brick, &entry, gfid).await != Some(true)
-            {
+            if !self.is_anonymous_dir(entry.0) && self.is_stale_entry(brick, &entry, gfid).await != Ok(true) {
                 return false;
             }
         }
@@ -243,7 +263,7 @@ impl Replicate {
             if let Some(entry) = self.locate(holder, gfid).await
                 && !self.is_anonymous_dir(entry.0)
                 && matches!(self.lookup_copies(Loc::Name(entry.0, &entry.1)).await[brick], Err(Errno::NOENT))
-                && self.is_stale_entry(holder, &entry, gfid).await == Some(false)
+                && self.is_stale_entry(holder, &entry, gfid).await == Ok(false)
             {
                 return Some(entry);
             }
@@ -251,21 +271,25 @@ impl Replicate {
         None
     }
 
-    /// Whether `holder` is a sink for the directory of an entry, and the inode `gfid` has no claim to the name.
+    /// Whether `holder` is a sink for the directory of an entry, and the inode `gfid` has no claim to the name. Fails with
+    /// ENOTCONN if the connected bricks cannot tell.
     pub(super) async fn is_stale_entry(
         &self,
         holder: usize,
-        (directory, name): &Dentry,
+        entry: &Dentry,
         gfid: Gfid,
-    ) -> Option<bool> {
-        let job: HealJob = self.start_heal_job(*directory).ok()?;
+    ) -> Result<bool, Errno> {
+        let (sources, claimants): (BrickSet, Vec<Gfid>) = self.claimants(entry).await?;
+        Ok(!sources.contains(holder) && !claimants.contains(&gfid))
+    }
+
+    /// The sources for the directory of an entry, and the inodes that have a claim to its name.
+    async fn claimants(&self, (directory, name): &Dentry) -> Result<(BrickSet, Vec<Gfid>), Errno> {
+        let job: HealJob = self.start_heal_job(*directory)?;
         let (parent, lookups) =
             join(self.inspect(&job), self.lookup_copies(Loc::Name(*directory, name))).await;
-        let parent: Vec<BrickCopy> = parent.ok()?;
-        let claims: Vec<(usize, &BrickCopy)> = self.claims(&job, &parent, &lookups, false).ok()?;
-        Some(
-            !self.entry_sources(&job, &parent).ok()?.contains(holder)
-                && claims.iter().all(|(_, it)| it.attributes.gfid != gfid),
-        )
+        let parent: Vec<BrickCopy> = parent?;
+        let claims: Vec<(usize, &BrickCopy)> = self.claims(&job, &parent, &lookups, false)?;
+        Ok((self.entry_sources(&job, &parent)?, claims.iter().map(|(_, it)| it.attributes.gfid).collect()))
     }
 }

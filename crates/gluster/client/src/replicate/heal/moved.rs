@@ -4,7 +4,7 @@
 use gluster_format::fop::{Lookup, Request};
 use gluster_format::{Gfid, ROOT};
 
-use super::names::with_gfid;
+use super::names::{holders, with_gfid};
 use super::{BrickCopy, HealJob};
 use crate::Errno;
 use crate::brick_set::BrickSet;
@@ -105,7 +105,7 @@ impl Replicate {
             else {
                 return Ok(false);
             };
-            if self.is_stale_entry(sink, &new, replaced.attributes.gfid).await != Some(true) {
+            if self.is_stale_entry(sink, &new, replaced.attributes.gfid).await != Ok(true) {
                 return Ok(false);
             }
             let there: HealJob = self.start_heal_job(new.0)?;
@@ -131,26 +131,45 @@ impl Replicate {
         self.move_name(job, sink, gfid, (old.0, &old.1), (job.gfid, name), &old).await
     }
 
+    /// Gives a name to the directory `gfid` if all its copies are parked or below a parked directory, and returns
+    /// whether they were.
+    pub async fn unpark_directory(&self, gfid: Gfid, parent: Gfid, name: &[u8]) -> Result<bool, Errno> {
+        let Ok(job) = self.start_heal_job(parent) else { return Ok(false) };
+        let copies: Vec<Result<BrickCopy, Errno>> = self.lookup_copies(Loc::Inode(gfid)).await;
+        let bricks: BrickSet = job.members.iter().filter(|brick| copies[*brick].is_ok()).collect();
+        let unpark = async {
+            if !self.is_in_parked_tree(bricks, gfid).await {
+                return Ok(false);
+            }
+            for brick in bricks.iter() {
+                self.move_directory_here(&job, brick, gfid, name).await?;
+            }
+            Ok(true)
+        };
+        self.with_lock(&job, self.name_lock(&job, name), unpark).await
+    }
+
     /// After a rename to `name` is undone on the brick `on`, creates the empty directory that it had replaced, if the
-    /// remaining bricks have missed that directory's creation. Its only copy may be on a sink, and would be removed.
+    /// remaining bricks have it or have missed its creation. Otherwise `on` could vouch for its absence.
     async fn restore_replaced_directory(&self, on: usize, parent: Gfid, name: &[u8]) -> Result<(), Errno> {
         if self.replica_count() <= 2 || self.is_anonymous_dir(parent) {
             return Ok(());
         }
         let lookups: Vec<Result<BrickCopy, Errno>> = self.lookup_copies(Loc::Name(parent, name)).await;
-        for holder in self.all().iter() {
+        for holder in self.all().iter().filter(|brick| *brick != on) {
             let Some(copy) = with_gfid(&lookups[holder]).filter(|it| it.kind() == DIRECTORY) else {
                 continue;
             };
             let copies: Vec<Result<BrickCopy, Errno>> =
                 self.lookup_copies(Loc::Inode(copy.attributes.gfid)).await;
             let was_replaced: bool = self.all().iter().filter(|brick| *brick != holder).all(|brick| {
-                matches!(copies[brick], Err(Errno::NOENT | Errno::STALE))
-                    && if brick == on {
-                        !copy.blames(on, TransactionType::Entry)
-                    } else {
-                        matches!(copy.pending(brick), [_, metadata, 1] if metadata > 0)
-                    }
+                holders(&lookups, copy).contains(brick)
+                    || matches!(copies[brick], Err(Errno::NOENT | Errno::STALE))
+                        && if brick == on {
+                            !copy.blames(on, TransactionType::Entry)
+                        } else {
+                            matches!(copy.pending(brick), [_, metadata, 1] if metadata > 0)
+                        }
             });
             if was_replaced {
                 // The caller may hold a link lock of the same stripe. A directory has one name, and needs none.

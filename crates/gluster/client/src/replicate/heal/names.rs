@@ -191,12 +191,13 @@ impl Replicate {
         let is_unmarked = !job.is_partial() && !sources.intersection(self.data_bricks()).is_empty();
         copies.retain(|(replica, copy)| sources.contains(*replica) && !(is_unmarked && is_hollow(copy)));
         // A brick that has quorum by itself may have acknowledged an fsync, before the other lost the name in a power cut.
+        // It has also served alone if only it has had the pre-op of an interrupted change.
         let was_used_alone = |replica: usize, copy: &BrickCopy| {
-            self.has_quorum(BrickSet::one(replica))
-                && self
-                    .all()
-                    .iter()
-                    .all(|brick| copy.blames(brick, TransactionType::Data) == (brick != replica))
+            let alone: BrickSet = BrickSet::one(replica);
+            let unblamed = self.all().iter().filter(|brick| !copy.blames(*brick, TransactionType::Data));
+            let dirty =
+                self.all().iter().filter(|brick| parent[*brick].dirty[TransactionType::Entry as usize] != 0);
+            self.has_quorum(alone) && (unblamed.eq([replica]) || dirty.eq([replica]))
         };
         // Among unacknowledged names the first prevails. An application has used a file that has contents.
         copies.sort_by_key(|(replica, copy)| (!was_used_alone(*replica, copy), copy.attributes.size == 0));
