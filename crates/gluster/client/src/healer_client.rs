@@ -106,6 +106,20 @@ impl HealerClient {
     /// Finds a name of an inode. Returns one for which `is_last_resort` holds only if the inode has no other.
     pub async fn locate(&self, gfid: Gfid, is_last_resort: impl Fn(&Dentry) -> bool) -> Option<Dentry> {
         let path: Vec<u8> = self.path(gfid).await;
+        let found: Option<Dentry> = self.follow(&path, gfid, &is_last_resort).await;
+        if found.is_some() || !path.starts_with(b"/") {
+            return found;
+        }
+        // Another heal may just have moved the inode or a directory above it.
+        self.follow(&self.path(gfid).await, gfid, &is_last_resort).await
+    }
+
+    async fn follow(
+        &self,
+        path: &[u8],
+        gfid: Gfid,
+        is_last_resort: impl Fn(&Dentry) -> bool,
+    ) -> Option<Dentry> {
         let (mut entry, mut fallback, mut reached): (Option<Dentry>, Option<Dentry>, Gfid) =
             (None, None, ROOT);
         for name in path.strip_prefix(b"/")?.split(|byte| *byte == b'/') {

@@ -13,6 +13,7 @@ mod leases;
 mod lock;
 mod lookup;
 mod missed_lookups;
+mod preconditions;
 mod read_child;
 mod readable;
 mod reading;

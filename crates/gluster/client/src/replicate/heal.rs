@@ -19,6 +19,7 @@ mod moved;
 mod names;
 mod on_access;
 mod options;
+mod other_names;
 mod removed_names;
 mod sink_entries;
 mod split_brain;

@@ -44,7 +44,7 @@ pub(crate) struct Transaction<'a> {
 
 impl Transaction<'_> {
     /// The directory whose entries are all locked, because it is removed or replaced.
-    fn removed_directory(&self) -> Option<Gfid> {
+    pub(super) fn removed_directory(&self) -> Option<Gfid> {
         self.locks.iter().find_map(|lock| match lock {
             Lock::Entry { directory, name: [], .. } => Some(*directory),
             _ => None,
@@ -58,6 +58,10 @@ impl Transaction<'_> {
             _ => std::slice::from_ref(&self.kind),
         }
     }
+}
+
+pub(super) fn bricks_with(inodes: &[(usize, Gfid)], gfid: Gfid) -> BrickSet {
+    inodes.iter().filter(|(_, other)| *other == gfid).map(|(at, _)| *at).collect()
 }
 
 impl Replicate {
@@ -115,25 +119,8 @@ impl Replicate {
         if self.bricks.len() == 1 {
             return self.transact_single(held.connected.clone(), caller, request).await;
         }
-        // A brick that has just reconnected may hold a different inode under the name, and the only good copy
-        // of that inode.
-        let has_rejoined: bool =
-            held.members.iter().any(|brick| self.missed_lookups.is_recent(brick, self.clock()));
-        if has_rejoined && matches!(request(0), Request::Rename(_) | Request::Unlink(_)) {
-            Box::pin(self.heal_locked_names(held.members, &transaction.targets)).await;
-        }
-        if (has_rejoined || held.members != self.all())
-            && let Request::Link(link) = request(0)
-            && Box::pin(self.check_name_is_free(held, link.new_parent, &link.new_name)).await.is_err()
-        {
-            Box::pin(self.heal_locked_names(held.members, &transaction.targets)).await;
-            Box::pin(self.check_name_is_free(held, link.new_parent, &link.new_name)).await?;
-        }
-        // A stale brick alone would carry out the rename, and could later vouch for the absence of the old name.
-        if let Some(target) = transaction.removed_directory()
-            && matches!(request(0), Request::Rename(_))
-        {
-            Box::pin(self.check_removable(target)).await?;
+        if transaction.kind == TransactionType::Entry && transaction.creates.is_none() {
+            self.check_preconditions(held, transaction, &request(0)).await?;
         }
         let marked = if held.members.intersection(held.connected.still_connected()) == self.all() {
             None
@@ -177,15 +164,6 @@ impl Replicate {
         concluded.map(|()| Replies { connected: Some(held.connected.clone()), ..replies })
     }
 
-    /// Fails with EEXIST if so many bricks have the name that a link cannot reach a quorum. On the other
-    /// bricks the failed link would outlive the file's removal, and self-heal could take it for half of a
-    /// rename. Undoing it afterwards is unsafe while a brick is down: see [`Self::undo`].
-    async fn check_name_is_free(&self, held: &HeldLocks<'_>, parent: Gfid, name: &[u8]) -> Result<(), Errno> {
-        let taken: BrickSet =
-            self.call_lookup(held.members, &held.owner, Loc::Name(parent, name)).await.succeeded();
-        if self.has_quorum(held.members.difference(taken)) { Ok(()) } else { Err(Errno::EXIST) }
-    }
-
     /// Unlinks a renamed file's old name on the bricks that still have it. This happens on a stale brick that
     /// had the file under both names, where rename(2) does nothing. Together with the bricks that missed the
     /// rename, such a brick would form a majority for the old name.
@@ -225,7 +203,7 @@ impl Replicate {
         let made = match (request, transaction.creates) {
             (Request::Link(_), _) if !replies.absent().is_empty() => replies.succeeded(),
             (_, Some((new, _))) if !replies.failed_with(Errno::IO).is_empty() => {
-                replies.inodes().into_iter().filter(|(_, gfid)| *gfid == new).map(|(at, _)| at).collect()
+                bricks_with(&replies.inodes(), new)
             }
             _ => return Ok(false),
         };
@@ -296,9 +274,7 @@ impl Replicate {
             return Err(errno);
         }
         let inodes = if names_inode { replies.inodes() } else { Vec::new() };
-        let with = |gfid: Gfid| -> BrickSet {
-            inodes.iter().filter(|(_, other)| *other == gfid).map(|(at, _)| *at).collect()
-        };
+        let with = |gfid: Gfid| bricks_with(&inodes, gfid);
         if replies.succeeded() != self.all() || inodes.iter().any(|(_, gfid)| with(*gfid) != self.all()) {
             // On an error the dirty mark stays, and self-heal resolves the inode.
             let verdict = match marked {

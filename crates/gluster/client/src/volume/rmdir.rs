@@ -84,7 +84,11 @@ impl Volume {
             Box::pin(self.flush_directory(directory.gfid)).await?;
         }
         let others = (0..self.subvolumes.len()).filter(|at| *at != last);
-        let remove = async |at| {
+        let remove = async |at: usize| {
+            if self.subvolumes[at].snapshot_connections().connections.contains(&None) {
+                // This fails if only the absent brick can tell whether the directory has been renamed.
+                Box::pin(self.inode_on(at, directory.gfid).has_name(parent, name)).await?;
+            }
             if optional(self.rmdir_at(caller, at, parent, name, directory.gfid).await)?.is_some() {
                 return Ok(());
             }

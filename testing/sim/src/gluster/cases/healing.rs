@@ -1,6 +1,6 @@
 //! Regression scripts for faults that strike a replica set before it has healed an earlier one.
 
-use super::Replication::{Arbiter, Three, TwoAuto};
+use super::Replication::{Arbiter, Three, TwoAuto, TwoFixed};
 use super::{Shape, check, volume};
 
 #[test]
@@ -162,5 +162,59 @@ fn a_directory_returns_from_a_parked_tree() {
         &volume(2, Three),
         "c0 Mkdir e; c0 Mkdir e/e; cut b1; c0 RenameDirectory e/e d; c0 Rmdir e; on >b0 RmDir #0/d: kill c0
          c0 Rmdir d; mend; cut b2; c0 Unlink c",
+    );
+}
+
+#[test]
+fn a_directory_keeps_its_new_name_once_the_old_one_is_reused() {
+    check(
+        &Shape { shard_bytes: Some(4), ..volume(1, Three) },
+        "c0 Mkdir d; c0 Mkdir e; c0 Mkdir e/e; c0 Write d/a s; cut b1; c0 Write b; on Rename #: kill c0
+         c0 RenameDirectory d e/e; mend; within 12: power b2; c1 Mkdir d",
+    );
+}
+
+#[test]
+fn a_file_keeps_its_new_name_once_the_old_one_is_reused() {
+    check(
+        &volume(1, Arbiter),
+        "c0 Mkdir d; c0 Write d/b w0; c0 Write a w0; cut b1; c0 Rename a d/a; on Rename: kill b2
+         c1 Rename d/a d/b; mend; cut b2; c0 Stat d/a",
+    );
+}
+
+#[test]
+fn an_rmdir_waits_for_an_undecided_rename() {
+    check(
+        &volume(2, Three),
+        "c0 Mkdir d; c0 Mkdir e; c0 Mkdir e/e; cut b1; c0 Write b; on Rename #: kill c0
+         c0 RenameDirectory d e/e; mend; cut b0; c1 Rmdir d",
+    );
+}
+
+#[test]
+fn concurrent_heals_do_not_park_both_names_of_a_directory() {
+    check(
+        &volume(1, TwoFixed),
+        "on c0>b0 MkDir: kill b0; c0 Mkdir e; c0 Stat e; c0 Mkdir d; c0 Write d/a s
+         on c0>b1 Rename: kill b1; c0 RenameDirectory d e/d",
+    );
+}
+
+#[test]
+fn a_file_from_before_a_power_cut_does_not_take_a_last_name() {
+    check(
+        &volume(1, Arbiter),
+        "cut b0; c0 Write c; mend; cut b2; c0 Unlink c; mend; c0 Write a; c0 Write b; sync; c0 Unlink b
+         c0 Write b; cut b1; c0 Write b w0 s; mend; on c0>b2 Rename: kill c0; c0 Rename b a; power b1",
+    );
+}
+
+#[test]
+fn a_name_in_a_removed_directory_does_not_count() {
+    check(
+        &volume(1, Three),
+        "c0 Mkdir d; c0 Mkdir e; cut b0; c0 Write d/a w0 s; on c0>b1 Rename: kill c0; c0 Rename d/a e/a
+         mend; cut b2; c0 Write d/c; mend; c1 Rmdir e",
     );
 }

@@ -1,6 +1,5 @@
 //! Keeps one name of an inode that an interrupted rename has left with different names on different bricks.
 
-use futures_util::future::join;
 use gluster_format::Gfid;
 
 use super::names::{holders, with_gfid};
@@ -9,7 +8,7 @@ use super::{BrickCopy, HealJob};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::healer_client::Dentry;
-use crate::inode::{DIRECTORY, FILE};
+use crate::inode::DIRECTORY;
 use crate::replicate::{Loc, Replicate, TransactionType};
 
 /// A name of an inode that a name heal would remove.
@@ -50,6 +49,15 @@ impl Replicate {
             {
                 copies.push((sink, copy));
                 continue;
+            }
+            // A rename cannot be undone once its old name counts as removed.
+            if let Some((_, target)) = copies.first()
+                && sources.contains(sink)
+                && Box::pin(self.has_replaced(sink, target.attributes.gfid)).await
+                && Box::pin(self.is_stale_on_all_but(sink, gfid)).await
+            {
+                *copies = vec![(sink, copy)];
+                return Ok(false);
             }
             // A source takes its rename back, or it could later vouch for the absence of both names.
             if (copies.is_empty() || copy.kind() == DIRECTORY)
@@ -102,6 +110,14 @@ impl Replicate {
                     .await?;
                 return Ok(true);
             }
+            // Both names are taken. A lone rival on a brick that has missed writes to this file is from before a power cut.
+            if let [(brick, rival)] = copies[..]
+                && self.replica_count() > 2
+                && holders(lookups, rival).len() == 1
+                && copy.blames(brick, TransactionType::Data)
+            {
+                *copies = vec![(sink, copy)];
+            }
             // If the other name is preferred but still taken here, the file is parked until the heal of that name.
             if copies.is_empty() && !(prefers_other && self.self_heal.uses_anonymous_inodes()) {
                 copies.push((sink, copy));
@@ -144,12 +160,8 @@ impl Replicate {
         if places.len() == 2 && places[0].1 != places[1].1 {
             places = Box::pin(self.without_former_name(places, gfid, &copies)).await.ok()?;
         }
-        let [(holder, (directory, name))]: [(usize, Dentry); 1] = places.try_into().ok()?;
-        let job = self.start_heal_job(directory).ok()?;
-        let (parent, lookups) =
-            join(self.inspect(&job), self.lookup_copies(Loc::Name(directory, &name))).await;
-        let parent = parent.ok()?;
-        let sources_there = self.entry_sources(&job, &parent).ok()?;
+        let [(holder, entry)]: [(usize, Dentry); 1] = places.try_into().ok()?;
+        let (sources_there, claims): (BrickSet, Vec<Gfid>) = self.claimants(&entry).await.ok()?;
         // Blame for data alone comes from a writer. A healer blames for everything, and then creates the
         // copy.
         let has_missed_it = |brick| {
@@ -175,12 +187,12 @@ impl Replicate {
             || !sources.difference(others).is_empty()
             || sources_there.contains(holder))
             && witnesses.iter().all(has_missed_it);
-        let claims = self.claims(&job, &parent, &lookups, false).ok()?;
-        let is_doomed = claims.first().is_none_or(|(_, claim)| claim.attributes.gfid != gfid);
-        let is_there = lookups[holder].as_ref().is_ok_and(|seen| seen.attributes.gfid == gfid);
+        let is_doomed: bool = claims.first() != Some(&gfid);
+        let is_there: bool = self.lookup_copies(Loc::Name(entry.0, &entry.1)).await[holder]
+            .as_ref()
+            .is_ok_and(|seen| seen.attributes.gfid == gfid);
         let is_vouched_for: bool = claims.is_empty() && sources_there.contains(holder);
-        (is_alive && is_doomed && is_there)
-            .then_some(DoomedEntry { entry: (directory, name), is_vouched_for })
+        (is_alive && is_doomed && is_there).then_some(DoomedEntry { entry, is_vouched_for })
     }
 
     /// When three bricks have an inode under three names, one has missed an earlier rename. Drops that brick from
@@ -200,7 +212,11 @@ impl Replicate {
         let mut current: Vec<(usize, Dentry)> = Vec::new();
         for (holder, entry) in &places {
             let (sources, claimants): (BrickSet, Vec<Gfid>) = self.claimants(entry).await?;
-            if is_third_oldest && claimants.is_empty() && self.self_heal.uses_anonymous_inodes() {
+            let is_available: bool = match claimants.first() {
+                Some(target) => sources.contains(*holder) && self.has_replaced(*holder, *target).await,
+                None => true,
+            };
+            if is_third_oldest && is_available && self.self_heal.uses_anonymous_inodes() {
                 return Ok(Vec::new());
             }
             if sources.contains(*holder) || claimants.contains(&gfid) {
@@ -208,88 +224,5 @@ impl Replicate {
             }
         }
         Ok(if current.is_empty() { places.split_off(1) } else { current })
-    }
-
-    /// Whether a brick is down, and a connected one other than `sink` has the inode `gfid` under a name that may not last.
-    /// Its name on `sink` may then be the last, which only the absent brick can tell.
-    pub(in crate::replicate) async fn may_be_last_name(&self, sink: usize, gfid: Gfid) -> bool {
-        let up: BrickSet = self.up();
-        if up == self.all() || !self.intersects_every_quorum(self.all().difference(up).with(sink)) {
-            return false;
-        }
-        for holder in up.iter().filter(|brick| *brick != sink) {
-            let Some(entry) = self.locate(holder, gfid).await else { continue };
-            if self.is_anonymous_dir(entry.0) {
-                return true;
-            }
-            let lookups: Vec<Result<BrickCopy, Errno>> =
-                self.lookup_copies(Loc::Name(entry.0, &entry.1)).await;
-            if !lookups[sink].as_ref().is_ok_and(|it| it.attributes.gfid == gfid)
-                && matches!(self.is_stale_entry(holder, &entry, gfid).await, Ok(true) | Err(Errno::NOTCONN))
-            {
-                return true;
-            }
-        }
-        false
-    }
-
-    /// Whether a data brick has a good copy of `file`, and none has a name for it that is neither parked nor stale.
-    async fn has_nameless_data(&self, file: &BrickCopy) -> bool {
-        let gfid: Gfid = file.attributes.gfid;
-        let copies: Vec<Result<BrickCopy, Errno>> = self.lookup_copies(Loc::Inode(gfid)).await;
-        let is_named = |brick: &usize| copies[*brick].as_ref().is_ok_and(|it| it.attributes.nlink > 0);
-        let named: BrickSet = self.data_bricks().iter().filter(is_named).collect();
-        for brick in named.iter() {
-            let Some(entry) = self.locate(brick, gfid).await else { return false };
-            if !self.is_anonymous_dir(entry.0) && self.is_stale_entry(brick, &entry, gfid).await != Ok(true) {
-                return false;
-            }
-        }
-        file.kind() == FILE && named.iter().any(|brick| !file.blames(brick, TransactionType::Data))
-    }
-
-    async fn is_parked_on_all_but(&self, holder: usize, gfid: Gfid) -> bool {
-        for brick in self.all().iter().filter(|brick| *brick != holder) {
-            if !self.locate(brick, gfid).await.is_some_and(|(parent, _)| self.is_anonymous_dir(parent)) {
-                return false;
-            }
-        }
-        true
-    }
-
-    /// A current name of the inode `gfid` on a data brick that is free on `brick`.
-    async fn entry_missing_on(&self, brick: usize, gfid: Gfid) -> Option<Dentry> {
-        for holder in self.data_bricks().iter() {
-            if let Some(entry) = self.locate(holder, gfid).await
-                && !self.is_anonymous_dir(entry.0)
-                && matches!(self.lookup_copies(Loc::Name(entry.0, &entry.1)).await[brick], Err(Errno::NOENT))
-                && self.is_stale_entry(holder, &entry, gfid).await == Ok(false)
-            {
-                return Some(entry);
-            }
-        }
-        None
-    }
-
-    /// Whether `holder` is a sink for the directory of an entry, and the inode `gfid` has no claim to the name. Fails with
-    /// ENOTCONN if the connected bricks cannot tell.
-    pub(super) async fn is_stale_entry(
-        &self,
-        holder: usize,
-        entry: &Dentry,
-        gfid: Gfid,
-    ) -> Result<bool, Errno> {
-        let (sources, claimants): (BrickSet, Vec<Gfid>) = self.claimants(entry).await?;
-        Ok(!sources.contains(holder) && !claimants.contains(&gfid))
-    }
-
-    /// The sources for the directory of an entry, and the inodes that have a claim to its name.
-    async fn claimants(&self, (directory, name): &Dentry) -> Result<(BrickSet, Vec<Gfid>), Errno> {
-        let job: HealJob = self.start_heal_job(*directory)?;
-        let (parent, lookups) =
-            join(self.inspect(&job), self.lookup_copies(Loc::Name(*directory, name))).await;
-        let parent: Vec<BrickCopy> = parent?;
-        let claims: Vec<(usize, &BrickCopy)> = self.claims(&job, &parent, &lookups, false)?;
-        Ok((self.entry_sources(&job, &parent)?, claims.iter().map(|(_, it)| it.attributes.gfid).collect()))
     }
 }

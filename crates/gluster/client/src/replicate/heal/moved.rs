@@ -196,9 +196,22 @@ impl Replicate {
         linked.map_err(|errno| if errno == Errno::NOTCONN { errno } else { Errno::AGAIN })
     }
 
-    /// Renames an inode on one brick. The caller has locked one of the two names, and passes the remaining
-    /// one as `other`. That one is locked without blocking, because waiting could deadlock.
+    /// Like [`Self::try_move_name`], but fails with EAGAIN if the brick refuses.
     pub(super) async fn move_name(
+        &self,
+        job: &HealJob,
+        on: usize,
+        gfid: Gfid,
+        old: (Gfid, &[u8]),
+        new: (Gfid, &[u8]),
+        other: &Dentry,
+    ) -> Result<(), Errno> {
+        self.try_move_name(job, on, gfid, old, new, other).await?.then_some(()).ok_or(Errno::AGAIN)
+    }
+
+    /// Renames an inode on one brick, and returns whether the brick has. The caller has locked one of the two names, and
+    /// passes the remaining one as `other`. Fails with EAGAIN if that one is locked, because waiting could deadlock.
+    pub(super) async fn try_move_name(
         &self,
         job: &HealJob,
         on: usize,
@@ -206,7 +219,7 @@ impl Replicate {
         (old_parent, old_name): (Gfid, &[u8]),
         new: (Gfid, &[u8]),
         other: &Dentry,
-    ) -> Result<(), Errno> {
+    ) -> Result<bool, Errno> {
         let lock = Lock::Entry { domain: &self.name, directory: other.0, name: &other.1 };
         let held = self.try_lock(BrickSet::one(on), lock).await?;
         let moved = async {
@@ -221,6 +234,6 @@ impl Replicate {
         };
         let moved = moved.await;
         self.unlock(held);
-        moved.map_err(|errno| if errno == Errno::NOTCONN { errno } else { Errno::AGAIN })
+        if moved == Err(Errno::NOTCONN) { Err(Errno::NOTCONN) } else { Ok(moved.is_ok()) }
     }
 }

@@ -221,12 +221,12 @@ impl Replicate {
             else {
                 continue;
             };
-            match Box::pin(self.move_name(job, member, gfid, (job.gfid, name), (home.0, &home.1), &home))
-                .await
+            if Box::pin(self.try_move_name(job, member, gfid, (job.gfid, name), (home.0, &home.1), &home))
+                .await?
             {
-                Err(Errno::AGAIN) => copies.retain(|(other, _)| *other != member),
-                moved => return moved.map(|()| true),
+                return Ok(true);
             }
+            copies.retain(|(other, _)| *other != member);
         }
         Ok(false)
     }

@@ -1,0 +1,129 @@
+//! Finds out under which names other bricks have an inode, and whether those names will survive their heals.
+
+use futures_util::future::join;
+use gluster_format::Gfid;
+
+use super::{BrickCopy, HealJob};
+use crate::Errno;
+use crate::brick_set::BrickSet;
+use crate::healer_client::Dentry;
+use crate::inode::FILE;
+use crate::replicate::{Loc, Replicate, TransactionType};
+
+impl Replicate {
+    /// Whether a brick is down, and a connected one other than `sink` has the inode `gfid` under a name that may not last.
+    /// Its name on `sink` may then be the last, which only the absent brick can tell.
+    pub(in crate::replicate) async fn may_be_last_name(&self, sink: usize, gfid: Gfid) -> bool {
+        let up: BrickSet = self.up();
+        if up == self.all() || !self.intersects_every_quorum(self.all().difference(up).with(sink)) {
+            return false;
+        }
+        for holder in up.iter().filter(|brick| *brick != sink) {
+            let Some(entry) = self.locate(holder, gfid).await else { continue };
+            if self.is_anonymous_dir(entry.0) {
+                return true;
+            }
+            let lookups: Vec<Result<BrickCopy, Errno>> =
+                self.lookup_copies(Loc::Name(entry.0, &entry.1)).await;
+            if !lookups[sink].as_ref().is_ok_and(|it| it.attributes.gfid == gfid)
+                && matches!(self.is_stale_entry(holder, &entry, gfid).await, Ok(true) | Err(Errno::NOTCONN))
+            {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Whether a data brick has a good copy of `file`, and none has a name for it that is neither parked nor stale.
+    pub(super) async fn has_nameless_data(&self, file: &BrickCopy) -> bool {
+        let gfid: Gfid = file.attributes.gfid;
+        let copies: Vec<Result<BrickCopy, Errno>> = self.lookup_copies(Loc::Inode(gfid)).await;
+        let is_named = |brick: &usize| copies[*brick].as_ref().is_ok_and(|it| it.attributes.nlink > 0);
+        let named: BrickSet = self.data_bricks().iter().filter(is_named).collect();
+        for brick in named.iter() {
+            let Some(entry) = self.locate(brick, gfid).await else { return false };
+            if !self.is_anonymous_dir(entry.0) && self.is_stale_entry(brick, &entry, gfid).await != Ok(true) {
+                return false;
+            }
+        }
+        file.kind() == FILE && named.iter().any(|brick| !file.blames(brick, TransactionType::Data))
+    }
+
+    /// Whether only `brick` lacks the inode `target`, and has missed no change of it.
+    pub(super) async fn has_replaced(&self, brick: usize, target: Gfid) -> bool {
+        let copies: Vec<Result<BrickCopy, Errno>> = self.lookup_copies(Loc::Inode(target)).await;
+        self.replica_count() > 2
+            && copies.iter().enumerate().all(|(at, copy)| match copy {
+                Ok(copy) => at != brick && copy.pending(brick) == [0; 3],
+                Err(errno) => at == brick && matches!(*errno, Errno::NOENT | Errno::STALE),
+            })
+    }
+
+    /// Whether each of the other bricks has the inode under a parked or stale name, and no removal is recorded.
+    pub(super) async fn is_stale_on_all_but(&self, holder: usize, gfid: Gfid) -> bool {
+        let copies: Vec<Result<BrickCopy, Errno>> = self.lookup_copies(Loc::Inode(gfid)).await;
+        if copies.iter().flatten().any(|it| !it.tombstones.is_empty()) {
+            return false;
+        }
+        for brick in self.all().iter().filter(|brick| *brick != holder) {
+            let Some(entry) = self.locate(brick, gfid).await else { return false };
+            if !self.is_anonymous_dir(entry.0)
+                && !self.claimants(&entry).await.is_ok_and(|(_, inodes)| !inodes.contains(&gfid))
+            {
+                return false;
+            }
+        }
+        true
+    }
+
+    pub(super) async fn is_parked_on_all_but(&self, holder: usize, gfid: Gfid) -> bool {
+        for brick in self.all().iter().filter(|brick| *brick != holder) {
+            if !self.locate(brick, gfid).await.is_some_and(|(parent, _)| self.is_anonymous_dir(parent)) {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// A current name of the inode `gfid` on a data brick that is free on `brick`.
+    pub(super) async fn entry_missing_on(&self, brick: usize, gfid: Gfid) -> Option<Dentry> {
+        for holder in self.data_bricks().iter() {
+            if let Some(entry) = self.locate(holder, gfid).await
+                && !self.is_anonymous_dir(entry.0)
+                && matches!(self.lookup_copies(Loc::Name(entry.0, &entry.1)).await[brick], Err(Errno::NOENT))
+                && self.is_stale_entry(holder, &entry, gfid).await == Ok(false)
+            {
+                return Some(entry);
+            }
+        }
+        None
+    }
+
+    /// Whether `holder` is a sink for the directory of an entry, and the inode `gfid` has no claim to the name. Fails with
+    /// ENOTCONN if the connected bricks cannot tell.
+    pub(super) async fn is_stale_entry(
+        &self,
+        holder: usize,
+        entry: &Dentry,
+        gfid: Gfid,
+    ) -> Result<bool, Errno> {
+        let (sources, claimants): (BrickSet, Vec<Gfid>) = self.claimants(entry).await?;
+        Ok(!sources.contains(holder) && !claimants.contains(&gfid))
+    }
+
+    /// The sources for the directory of an entry, and the inodes that have a claim to its name. A removed directory has
+    /// neither.
+    pub(super) async fn claimants(&self, (directory, name): &Dentry) -> Result<(BrickSet, Vec<Gfid>), Errno> {
+        let job: HealJob = self.start_heal_job(*directory)?;
+        let (parent, lookups) =
+            join(self.inspect(&job), self.lookup_copies(Loc::Name(*directory, name))).await;
+        let without_directory: BrickSet =
+            self.all().iter().filter(|brick| matches!(lookups[*brick], Err(Errno::STALE))).collect();
+        if self.has_quorum(without_directory) && 2 * without_directory.len() > self.replica_count() {
+            return Ok((BrickSet::NONE, Vec::new()));
+        }
+        let parent: Vec<BrickCopy> = parent?;
+        let claims: Vec<(usize, &BrickCopy)> = self.claims(&job, &parent, &lookups, false)?;
+        Ok((self.entry_sources(&job, &parent)?, claims.iter().map(|(_, it)| it.attributes.gfid).collect()))
+    }
+}
