@@ -63,6 +63,14 @@ impl DisperseSet {
                 .min_by_key(|(it, _)| !good.contains(*it));
             let Some((_, attributes)) = witness.filter(|_| !is_parked(name)) else { continue };
             if holders.len() >= self.data_bricks() {
+                for (brick, rival) in named().filter(|(brick, _)| good.difference(holders).contains(*brick)) {
+                    if self
+                        .is_irreversible(brick, rival, attributes, (transaction.gfid(), name.to_vec()))
+                        .await
+                    {
+                        return Ok(Ruling { remnant: Some(gfid), ..Ruling::keep(rival) });
+                    }
+                }
                 if !self.is_remnant(transaction, gfid, good.difference(holders)).await? {
                     return Ok(Ruling::keep(attributes));
                 }
@@ -140,6 +148,27 @@ impl DisperseSet {
             return Err(Errno::NOTCONN);
         }
         Ok(ruling)
+    }
+
+    /// Whether `brick` has renamed the file `moved` over `target` at `entry`, and no brick has another name for it that
+    /// lasts. That happens if a power cut undoes the rename elsewhere, after the old name or its directory has gone.
+    async fn is_irreversible(&self, brick: usize, moved: &Iatt, target: &Iatt, entry: Dentry) -> bool {
+        // A target that has been written since must stay.
+        if kind(target.mode) == DIRECTORY
+            || (target.mtime, target.mtime_nsec) > (moved.ctime, moved.ctime_nsec)
+            || self.survey(target.gfid).await.named().contains(brick)
+            || !self.is_named_everywhere(moved.gfid).await
+        {
+            return false;
+        }
+        let is_known = |it: &Dentry| *it == entry || is_parked(&it.1);
+        for other in self.all().iter() {
+            let Some(found) = self.healer(other).locate(moved.gfid, is_known).await else { return false };
+            if !is_known(&found) && self.survey(found.0).await.absent().len() < self.data_bricks() {
+                return false;
+            }
+        }
+        true
     }
 
     /// Whether an interrupted change of the directory has removed a file from the good bricks `lacking` its name,

@@ -386,3 +386,12 @@ fn a_stale_link_that_cannot_be_removed_does_not_return() {
         check(&volume(1, Replication::Dispersed(2, 1)), &script);
     }
 }
+
+#[test]
+fn a_rename_is_not_undone_into_a_removed_directory() {
+    check(
+        &volume(1, Replication::Dispersed(2, 1)),
+        "c0 Mkdir e; c0 Write a s; c0 Write e/a s; sync; cut b0; c0 Rename e/a a; c0 Rmdir e; mend
+         on c2>b0 Rename: mend then on c2>b0 RmDir: power b2, kill c2; c2 heal b1",
+    );
+}
