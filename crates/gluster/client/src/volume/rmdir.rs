@@ -14,7 +14,7 @@ use super::{CTIME, PARENT_TIMES, Volume};
 use crate::Errno;
 use crate::disperse::REMOVED_DIRECTORY;
 use crate::inode::Inode;
-use crate::replicate::{Loc, Lock, LookupResult};
+use crate::replicate::{HeldLocks, Loc, Lock, LookupResult};
 
 impl Volume {
     /// Removes an empty directory from all subvolumes, the hashed one last.
@@ -48,12 +48,18 @@ impl Volume {
         }
         let entry = self.entry(caller, parent, name).await?;
         let hashed = entry.hashed;
+        let held: HeldLocks<'_> = self.protect_namespace(hashed, parent.gfid, name).await?;
         let remove = async {
             self.confirm_layout(&entry).await?;
             self.rmdir_except_hashed(caller, (parent.gfid, name), &directory, hashed).await?;
+            // Without the lock, another client may be recreating the other copies from this one.
+            if !self.subvolumes[hashed].still_holds(&held) {
+                return Err(Errno::NOTCONN);
+            }
             self.rmdir_at(caller, hashed, parent.gfid, name, directory.gfid).await
         };
-        let removed = self.with_namespace_lock(hashed, (parent.gfid, name), remove).await;
+        let removed: Result<(), Errno> = remove.await;
+        let removed: Result<(), Errno> = self.release_names(vec![(hashed, held)], removed);
         if removed.is_err() && self.is_distributed() {
             // An entry was created meanwhile. This lookup, or a later one, recreates the directory where it
             // was already removed.

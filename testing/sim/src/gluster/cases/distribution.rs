@@ -301,3 +301,13 @@ fn a_source_that_a_power_cut_restores_is_removed_with_its_file() {
         "c0 Write b w0; sync; remount; on c3>b2 Unlink: power b1; c3 rebalance; c0 Unlink b; c1 Stat b",
     );
 }
+
+#[test]
+fn an_rmdir_that_has_lost_its_lock_keeps_the_hashed_copy() {
+    check(
+        &volume(3, Single),
+        "c0 Mkdir e; c0 Chmod e
+         on c1>b1 FsyncDir: stall c1 b1 then on c1>b0 RmDir: kill b2 then on c0>b0 MkDir: kill b0
+         c1 Rmdir e &; wait 100 &; c0 Stat e",
+    );
+}
