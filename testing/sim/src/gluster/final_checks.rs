@@ -86,8 +86,7 @@ impl Runner {
         false
     }
 
-    /// Returns whether the crawl has healed anything.
-    pub fn crawl(&mut self, brick: usize, is_full: bool) -> bool {
+    pub fn crawl(&mut self, brick: usize, is_full: bool) {
         let place = BrickPosition {
             subvolume: brick / self.shape.replicas(),
             replica: brick % self.shape.replicas(),
@@ -97,7 +96,6 @@ impl Runner {
         });
         self.world.lock().note(|| format!("== sweep of b{brick}, full {is_full}: {sweep:?}"));
         self.wait(20 * MS);
-        sweep.is_ok_and(|stats| stats.healed > 0)
     }
 
     /// At the end of a simulation, runs index crawls until all changelogs are clean. The bricks' indices must

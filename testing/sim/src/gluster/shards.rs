@@ -131,12 +131,8 @@ impl Runner {
     pub fn check_no_shard_leaked(&mut self, bricks: usize) {
         let Some(shard_bytes) = self.shape.shard_bytes else { return };
         if self.shape.replicas() > 1 {
-            // Only an idle crawl removes parked files. The daemon, too, crawls again after it has healed something.
-            for brick in 0..bricks {
-                if self.crawl(brick, false) {
-                    self.crawl(brick, false);
-                }
-            }
+            // A crawl removes the files that an earlier one has parked in the anonymous inode directory.
+            (0..bricks).for_each(|brick| self.crawl(brick, false));
         }
         self.mount_again();
         self.resume_deletions();
