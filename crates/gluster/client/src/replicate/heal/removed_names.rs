@@ -17,7 +17,8 @@ impl Replicate {
         self.check_connections(&job)?;
         let lacks = |brick: &usize| matches!(lookups[*brick], Err(Errno::NOENT | Errno::STALE));
         let lacking: BrickSet = job.members.iter().filter(lacks).collect();
-        if self.has_quorum(lacking) {
+        // Without overlapping quorums, one brick is no evidence against another.
+        if self.has_quorum(lacking) && self.intersects_every_quorum(lacking) {
             for (brick, old) in lookups.iter().enumerate() {
                 self.replace_entry(&job, brick, name, old.as_ref().ok(), None).await?;
             }
