@@ -181,7 +181,7 @@ impl DisperseSet {
             Err(Errno::AGAIN) => return Ok(Outcome::Busy),
             lock => lock?,
         };
-        let outcome: Result<Outcome, Errno> = self.heal_exclusively(gfid).await;
+        let outcome: Result<Outcome, Errno> = self.heal_exclusively(gfid, &lock).await;
         self.end_transaction(gfid).await;
         self.unlock(&lock).await;
         outcome
@@ -200,7 +200,7 @@ impl DisperseSet {
         }
     }
 
-    async fn heal_exclusively(self: &Arc<Self>, gfid: Gfid) -> Result<Outcome, Errno> {
+    async fn heal_exclusively(self: &Arc<Self>, gfid: Gfid, heal_lock: &BrickLock) -> Result<Outcome, Errno> {
         let transaction: Joined = self.join_unchanged(gfid).await?;
         let (found, mut dirty): (&Health, Vec<[u64; 2]>) =
             (transaction.found(), vec![[0; 2]; self.numbers.len()]);
@@ -215,7 +215,7 @@ impl DisperseSet {
         }
         self.heal_metadata(gfid).await?;
         let copied_bytes: u64 = match kind {
-            FILE => Box::pin(self.heal_data(gfid)).await?,
+            FILE => Box::pin(self.heal_data(gfid, heal_lock)).await?,
             DIRECTORY => Box::pin(self.heal_entries(gfid)).await.map(|()| 0)?,
             _ => self.heal_special(gfid).await.map(|()| 0)?,
         };
@@ -226,6 +226,10 @@ impl DisperseSet {
         }
         if transaction.good() != found.present() {
             return Err(Errno::AGAIN);
+        }
+        // Another healer may have subtracted the same dirty counts, and a writer may have added new ones.
+        if heal_lock.holders().len() < self.data_bricks() {
+            return Err(Errno::NOTCONN);
         }
         // Only the dirty mark tells a client to look for leftovers beyond the end of a file.
         Box::pin(self.trim_keeping_times(&transaction)).await?;

@@ -395,3 +395,13 @@ fn a_rename_is_not_undone_into_a_removed_directory() {
          on c2>b0 Rename: mend then on c2>b0 RmDir: power b2, kill c2; c2 heal b1",
     );
 }
+
+#[test]
+fn a_healer_that_has_lost_its_lock_empties_no_sink() {
+    check(
+        &dispersed(2, 1),
+        "c0 Write a w0; cut b1; c0 Write a w0; mend; wait 2000
+         on b1 InodeLk #1 v-disperse-0 2: cut b0, cut b1, cut b2, mend, stall c2 b0, stall c2 b1, stall c2 b2
+         c2 heal b0 &; wait 550 &; c1 heal b0",
+    );
+}

@@ -12,8 +12,9 @@ use gluster_format::fop::{Fsync, Request};
 
 use crate::Errno;
 use crate::brick_set::BrickSet;
-use crate::connection_snapshot::ConnectionSnapshot;
+
 use crate::disperse::DisperseSet;
+use crate::disperse::brick_lock::BrickLock;
 use crate::disperse::eager_lock::{Access, Joined};
 use crate::disperse::fragment::{DATA, METADATA, SIZE, VERSION};
 use crate::disperse::health::Health;
@@ -25,29 +26,28 @@ use crate::disperse::transaction::Transaction;
 use crate::disperse::version::HEALING;
 
 /// The bricks that a healer is rebuilding.
-struct Sinks {
+struct Sinks<'a> {
     bricks: BrickSet,
-    /// A brick that has reconnected since may have lost what it was sent.
-    connected: ConnectionSnapshot,
+    /// A brick that no longer holds this lock may have lost what it was sent, or been emptied by another healer.
+    heal_lock: &'a BrickLock,
 }
 
-impl Sinks {
+impl Sinks<'_> {
     /// Gives up the sinks that have missed a change.
     fn check(&mut self, transaction: &Transaction) {
         let found: &Health = transaction.found();
         let in_step =
             found.select(|it| it.version[DATA] == found.version()[DATA] | HEALING && it.size == found.size());
-        self.bricks = transaction
-            .remaining(self.bricks.intersection(in_step))
-            .intersection(self.connected.still_connected());
+        self.bricks =
+            transaction.remaining(self.bricks.intersection(in_step)).intersection(self.heal_lock.holders());
     }
 }
 
 impl DisperseSet {
     /// Returns the number of bytes written to sinks.
-    pub(super) async fn heal_data(self: &Arc<Self>, gfid: Gfid) -> Result<u64, Errno> {
+    pub(super) async fn heal_data(self: &Arc<Self>, gfid: Gfid, heal_lock: &BrickLock) -> Result<u64, Errno> {
         let transaction: Joined = self.join_unchanged(gfid).await?;
-        let mut sinks: Sinks = self.empty_sinks(&transaction).await?;
+        let mut sinks: Sinks<'_> = self.empty_sinks(&transaction, heal_lock).await?;
         let torn: Vec<Range<u64>> = transaction.contents().journal.torn().to_vec();
         let is_rebuilding: bool = !sinks.bricks.is_empty();
         // A file with torn stripes stays dirty. The rest of it is checked once they are overwritten.
@@ -87,13 +87,21 @@ impl DisperseSet {
     }
 
     /// Marks the stale bricks as being healed, and turns their fragments into holes.
-    async fn empty_sinks(&self, transaction: &Transaction) -> Result<Sinks, Errno> {
+    async fn empty_sinks<'a>(
+        &self,
+        transaction: &Transaction,
+        heal_lock: &'a BrickLock,
+    ) -> Result<Sinks<'a>, Errno> {
         self.require_readable(transaction).await?;
         if !transaction.contents().undecided.is_empty() {
             return Err(Errno::NOTCONN);
         }
         let found: &Health = transaction.found();
         let bricks: BrickSet = found.present().difference(found.sources(DATA));
+        // Another healer may have filled such a sink, and would go on to make the empty fragment good.
+        if !bricks.difference(heal_lock.holders()).is_empty() {
+            return Err(Errno::AGAIN);
+        }
         if !bricks.is_empty() && !found.is_dirty(DATA) && !found.is_dirty(METADATA) {
             self.request_heal(transaction.gfid(), found.sources(DATA), false).await?;
         }
@@ -106,11 +114,11 @@ impl DisperseSet {
                     .await?;
             }
         }
-        Ok(Sinks { bricks, connected: transaction.connected().clone() })
+        Ok(Sinks { bricks, heal_lock })
     }
 
     /// Flushes the sinks, and makes them good.
-    async fn finish_sinks(self: &Arc<Self>, gfid: Gfid, mut sinks: Sinks) -> Result<(), Errno> {
+    async fn finish_sinks(self: &Arc<Self>, gfid: Gfid, mut sinks: Sinks<'_>) -> Result<(), Errno> {
         let flush = |target: &Target, number: usize| {
             Request::Fsync(Fsync { gfid, fd: target.fd(number), ..Fsync::default() })
         };
