@@ -245,11 +245,12 @@ impl Replicate {
     }
 
     /// Removes inodes that are no longer needed from a brick's anonymous inode directory
-    /// (`afr_shd_anon_inode_cleaner`).
+    /// (`afr_shd_anon_inode_cleaner`). Unless the brick `is_idle`, pending heals may need any of them, except a
+    /// file that no other brick has.
     ///
     /// # Errors
     /// ENOTCONN if the brick disconnects.
-    pub async fn clean_anonymous_dir(&self, member: usize) -> Result<(), Errno> {
+    pub async fn clean_anonymous_dir(&self, member: usize, is_idle: bool) -> Result<(), Errno> {
         let Some(anonymous_dir) = &self.self_heal.anonymous_dir else { return Ok(()) };
         for (name, gfid) in self.parked_inodes(member).await? {
             let lookups = self.lookup_copies(Loc::Inode(gfid)).await;
@@ -258,6 +259,9 @@ impl Replicate {
             };
             let (Ok(own), false) = (&lookups[member], lookups.iter().any(is_unsure)) else { continue };
             let is_directory = kind(own.attributes.mode) == DIRECTORY;
+            if !is_idle && (is_directory || lookups.iter().flatten().count() > 1) {
+                continue;
+            }
             let named = self.lookup_copies(Loc::Name(anonymous_dir.gfid, &name)).await;
             // An inode can go if every brick that has it has parked it, or if it has another name on this
             // brick. An interrupted unlink leaves a file with only its gfid handle.

@@ -142,12 +142,13 @@ impl Replicate {
             // An interrupted name heal may have staged a file, whose claim to the name rests on its changelog.
             self.name_parked_on_others(member).await;
             self.index_crawl(member).await?;
-            if self.crawl_progress() == CrawlStats::default() {
+            let is_idle: bool = self.crawl_progress() == CrawlStats::default();
+            if is_idle {
                 self.name_parked_inodes(member).await?;
-                self.clean_anonymous_dir(member).await?;
             } else {
                 self.name_parked_on_others(member).await;
             }
+            self.clean_anonymous_dir(member, is_idle).await?;
         }
         if let Some(before) = blame {
             // If this fails, the next crawl tries again.
