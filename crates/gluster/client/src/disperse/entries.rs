@@ -73,6 +73,7 @@ impl DisperseSet {
         request: &Request<'_>,
         key: fn(&RawReply) -> Result<Gfid, Errno>,
     ) -> Result<Outcome, Errno> {
+        let connection: Option<u32> = self.connection();
         let parents: Vec<Gfid> = names.iter().map(|(parent, _)| *parent).collect();
         let mut joined: Directories = self.join_directories(&parents, removed).await?;
         if joined.parents.iter().any(|transaction| transaction.found().is_dirty(DATA)) {
@@ -85,6 +86,10 @@ impl DisperseSet {
         }
         if removed.is_none() && matches!(request, Request::Unlink(_) | Request::Rename(_)) {
             joined = Box::pin(self.prepare_removal(joined, &parents, names[0])).await?;
+        }
+        // DHT's locks on the names have ended with the connection.
+        if matches!(request, Request::Rename(_)) && self.connection() != connection {
+            return Err(Errno::NOTCONN);
         }
         let transactions: Vec<&Transaction> = joined.parents.iter().map(|joined| &**joined).collect();
         let (answers, agreed) =

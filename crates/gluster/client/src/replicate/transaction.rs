@@ -94,6 +94,25 @@ impl Replicate {
         }
     }
 
+    /// Runs a transaction that creates nothing. Fails with ENOTCONN unless `is_allowed` holds once it has its locks.
+    pub async fn transact_if<'r>(
+        &self,
+        caller: &Caller<'_>,
+        transaction: Transaction<'_>,
+        is_allowed: impl Fn() -> bool,
+        request: impl Fn(usize) -> Request<'r>,
+    ) -> Result<Replies, Errno> {
+        let locks: Vec<Lock<'_>> =
+            if self.bricks.len() == 1 { Vec::new() } else { transaction.locks.clone() };
+        let held: HeldLocks<'_> = self.lock(locks).await?;
+        let done: Result<Replies, Errno> = match is_allowed() {
+            true => self.transact_locked(&held, caller, &transaction, request).await,
+            false => Err(Errno::NOTCONN),
+        };
+        self.unlock(held);
+        done
+    }
+
     async fn transact_single<'r>(
         &self,
         connected: ConnectionSnapshot,

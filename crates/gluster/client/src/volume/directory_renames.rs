@@ -11,6 +11,7 @@ use uuid::Uuid;
 
 use super::Volume;
 use super::lookup::is_complete;
+use super::namespace_locks::HeldNames;
 use super::rename::HashedEntry;
 use super::subvolume_inode::{SubvolumeInode, dht_caller, optional};
 use crate::Errno;
@@ -65,11 +66,12 @@ impl Volume {
         old: &HashedEntry<'_>,
         new: &HashedEntry<'_>,
         target: Option<&Inode>,
+        names: &HeldNames<'_>,
     ) -> Result<(), Errno> {
         let lock = Lock::Inode { domain: TOPOLOGY_DOMAIN, gfid: ROOT, range: (0, 0), kind: LockKind::Write };
         let held =
             self.subvolumes[0].lock(Vec::from_iter((old.parent != new.parent).then_some(lock))).await?;
-        let renamed = self.rename_copies(caller, source, old, new, target).await;
+        let renamed = self.rename_copies(caller, source, old, new, target, names).await;
         self.subvolumes[0].unlock(held);
         renamed
     }
@@ -82,10 +84,11 @@ impl Volume {
         old: &HashedEntry<'_>,
         new: &HashedEntry<'_>,
         target: Option<&Inode>,
+        names: &HeldNames<'_>,
     ) -> Result<(), Errno> {
         let (gfid, intent) =
             (source.gfid, RenameIntent { old: old.parent_and_name(), new: new.parent_and_name() });
-        let rename = self.rename_at(caller, new.hashed, intent.old, intent.new, target);
+        let rename = self.rename_at(caller, new.hashed, intent.old, intent.new, target, names);
         if !self.is_distributed() {
             // The rename locks `target` against new entries. Another directory could be empty on only some replicas.
             self.confirm_name(caller, new, target).await?;
@@ -133,7 +136,7 @@ impl Volume {
             if !self.inode_on(at, gfid).has_name(old.0, old.1).await? {
                 return Ok(());
             }
-            match self.rename_at(caller, at, old, new, None).await {
+            match self.rename_at(caller, at, old, new, None, &[]).await {
                 // A client that has lost its locks has renamed this copy meanwhile.
                 Err(Errno::NOENT) if self.inode_on(at, gfid).has_name(new.0, new.1).await? => Ok(()),
                 renamed => renamed,

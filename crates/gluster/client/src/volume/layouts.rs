@@ -164,6 +164,9 @@ impl Volume {
                     return Ok(Some(copy.subvolume().locate(member, copy.gfid).await.ok_or(Errno::AGAIN)?));
                 }
                 Box::pin(copy.subvolume().park_subdirectories(copy.gfid)).await?;
+                if !self.subvolumes[hashed].still_holds(&guard) {
+                    return Err(Errno::AGAIN);
+                }
                 let mut xdata = gfid_xdata(model.gfid);
                 let part =
                     HashRange { commit: layout.commit().unwrap_or(UNCOMMITTED), ..HashRange::default() };

@@ -17,6 +17,9 @@ const LAYOUT_HEAL_DOMAIN: &str = "dht.layout.heal";
 /// The lock domain for entry operations that span subvolumes (`DHT_ENTRY_SYNC_DOMAIN`).
 pub(super) const ENTRY_SYNC_DOMAIN: &str = "dht.entry.sync";
 
+/// Namespace locks, each with its subvolume.
+pub(super) type HeldNames<'a> = [(usize, HeldLocks<'a>)];
+
 impl Volume {
     /// The subvolumes in locking order: sorted by name, as upstream does (`dht_lock_request_cmp`), so number
     /// 10 precedes number 2.
@@ -120,6 +123,11 @@ impl Volume {
         }
     }
 
+    /// Whether namespace locks have excluded other clients ever since they were taken.
+    pub(super) fn holds_names(&self, names: &HeldNames<'_>) -> bool {
+        names.iter().all(|(at, held)| self.subvolumes[*at].still_holds(held))
+    }
+
     /// Releases namespace locks, and returns the result of the work that was `done` under them. A success becomes
     /// ENOTCONN if a reconnect has dropped a lock, because another client's heal may have undone part of the work.
     pub(super) fn release_names<T>(
@@ -127,7 +135,7 @@ impl Volume {
         names: Vec<(usize, HeldLocks<'_>)>,
         done: Result<T, Errno>,
     ) -> Result<T, Errno> {
-        let was_exclusive: bool = names.iter().all(|(at, held)| self.subvolumes[*at].still_holds(held));
+        let was_exclusive: bool = self.holds_names(&names);
         names.into_iter().rev().for_each(|(at, held)| self.subvolumes[at].unlock(held));
         done.and_then(|result| was_exclusive.then_some(result).ok_or(Errno::NOTCONN))
     }

@@ -8,6 +8,7 @@ use gluster_format::fop::{Rename, Request};
 use gluster_format::rpc::Caller;
 
 use super::entry_ops::{FORCE_REPLACE_KEY, INTERNAL_FOP_KEY};
+use super::namespace_locks::HeldNames;
 use super::subvolume_inode::{ONLY_LINK_FILE, internal_xdata, optional};
 use super::{CTIME, Expected, PARENT_TIMES, Retries, Volume};
 use crate::Errno;
@@ -115,7 +116,8 @@ impl Volume {
                 Box::pin(self.heal_directory_path(caller, to.gfid)).await?;
             }
             let names = self.protect_both(&old, &new).await?;
-            let done = Box::pin(self.rename_directory(caller, &source, &old, &new, target.as_deref())).await;
+            let done =
+                Box::pin(self.rename_directory(caller, &source, &old, &new, target.as_deref(), &names)).await;
             let done = self.release_names(names, done);
             if done.is_ok() {
                 source.set_name(new.parent, new.name);
@@ -135,7 +137,9 @@ impl Volume {
         let files = self.pin_files(&source, target.as_ref()).await?;
         let done = match self.protect_both(&old, &new).await {
             Ok(names) => {
-                let done = self.rename_file(caller, &source, target.as_deref(), (&old, &new), expected).await;
+                let done = self
+                    .rename_file(caller, &source, target.as_deref(), (&old, &new), expected, &names)
+                    .await;
                 if done.is_ok() && source.subvolume() != new.hashed {
                     Box::pin(self.give_link_file_away(caller, new.hashed, &attributes)).await;
                 }
@@ -232,6 +236,8 @@ impl Volume {
         layout.hashed_subvolume(entry.name).map(drop).ok_or(Errno::AGAIN)
     }
 
+    /// Renames on one subvolume. Fails with ENOTCONN if a reconnect has dropped one of the `held` locks, since
+    /// another client may then rely on the names.
     pub(super) async fn rename_at(
         &self,
         caller: &Caller<'_>,
@@ -239,6 +245,7 @@ impl Volume {
         old: (Gfid, &[u8]),
         new: (Gfid, &[u8]),
         target: Option<&Inode>,
+        held: &HeldNames<'_>,
     ) -> Result<(), Errno> {
         if self.dispersal.is_some() && target.is_some() {
             // A power cut could otherwise leave the source and the target on too few bricks each.
@@ -270,7 +277,7 @@ impl Volume {
                 xdata: xdata.clone(),
             })
         };
-        self.subvolumes[at].transact(caller, change, request).await.map(drop)
+        self.subvolumes[at].transact_if(caller, change, || self.holds_names(held), request).await.map(drop)
     }
 
     /// Renames a non-directory. The data stays on its subvolume, and the new name's hashed subvolume gets a
@@ -282,6 +289,7 @@ impl Volume {
         target: Option<&Inode>,
         (old, new): (&HashedEntry<'_>, &HashedEntry<'_>),
         expected: Expected,
+        held: &HeldNames<'_>,
     ) -> Result<(), Errno> {
         // The flush before a dispersed rename must cover the file that is renamed.
         if self.is_distributed() || self.dispersal.is_some() && target.is_some() {
@@ -296,11 +304,12 @@ impl Volume {
         // files may belong to root. The kernel has already checked the sticky bit.
         let root = &Caller { time: caller.time, ..Caller::default() };
         let rename = async |at| match self
-            .rename_at(caller, at, old.parent_and_name(), new.parent_and_name(), target)
+            .rename_at(caller, at, old.parent_and_name(), new.parent_and_name(), target, held)
             .await
         {
             Err(Errno::PERM) if self.is_distributed() => {
-                Box::pin(self.rename_at(root, at, old.parent_and_name(), new.parent_and_name(), target)).await
+                Box::pin(self.rename_at(root, at, old.parent_and_name(), new.parent_and_name(), target, held))
+                    .await
             }
             done => done,
         };
@@ -360,6 +369,7 @@ impl Volume {
                 linked => linked,
             };
             match link().await {
+                Err(Errno::EXIST) if !self.holds_names(held) => return Err(Errno::NOTCONN),
                 // An interrupted rename has left a file there, hidden by the target.
                 Err(Errno::EXIST) => {
                     self.unlink_on(caller, source_subvolume, new.parent, new.name, Dict::default()).await?;
@@ -379,22 +389,32 @@ impl Volume {
             self.subvolumes[source_subvolume].prepare_removal(source).await?;
             let mut xdata: Dict<'_> = internal_xdata();
             uncounted.into_iter().for_each(|key| xdata.push(key.as_bytes(), Value::text("yes")));
-            optional(
-                self.unlink_on(&Caller::default(), source_subvolume, old.parent, old.name, xdata).await,
-            )?;
+            self.unlink_after_rename((source_subvolume, source.gfid), old, xdata, held).await?;
         }
-        if let Some(target_subvolume) = target_subvolume.filter(|target_subvolume| {
-            *target_subvolume != new.hashed && *target_subvolume != source_subvolume
-        }) {
-            optional(
-                self.unlink_on(&Caller::default(), target_subvolume, new.parent, new.name, internal_xdata())
-                    .await,
-            )?;
+        if let Some((at, target)) = target_subvolume.zip(target)
+            && at != new.hashed
+            && at != source_subvolume
+        {
+            self.unlink_after_rename((at, target.gfid), new, internal_xdata(), held).await?;
         }
         if old.hashed != source_subvolume {
             // If this fails, the next lookup removes it.
             let _ =
                 self.inode_on(old.hashed, source.gfid).unlink(old.parent, old.name, &[ONLY_LINK_FILE]).await;
+        }
+        Ok(())
+    }
+
+    /// Removes a name that a rename has taken from the file `gfid`. If a lock was lost, another file may have it by now.
+    async fn unlink_after_rename(
+        &self,
+        (at, gfid): (usize, Gfid),
+        entry: &HashedEntry<'_>,
+        xdata: Dict<'static>,
+        held: &HeldNames<'_>,
+    ) -> Result<(), Errno> {
+        if self.holds_names(held) || self.inode_on(at, gfid).has_name(entry.parent, entry.name).await? {
+            optional(self.unlink_on(&Caller::default(), at, entry.parent, entry.name, xdata).await)?;
         }
         Ok(())
     }

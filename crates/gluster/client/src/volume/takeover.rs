@@ -180,7 +180,8 @@ impl Volume {
         if is_directory(&source.attributes) {
             for (at, _) in old_copies.iter().filter(is_same) {
                 optional(
-                    self.rename_at(caller, *at, old.parent_and_name(), new.parent_and_name(), None).await,
+                    self.rename_at(caller, *at, old.parent_and_name(), new.parent_and_name(), None, &[])
+                        .await,
                 )?;
             }
             return Ok(true);

@@ -1,6 +1,6 @@
 //! Regression scripts for distribution and rebalance.
 
-use super::Replication::{self, Single, Three};
+use super::Replication::{self, Dispersed, Single, Three};
 use super::{Shape, check, volume};
 use crate::gluster::shape::Rebalance;
 
@@ -309,5 +309,24 @@ fn an_rmdir_that_has_lost_its_lock_keeps_the_hashed_copy() {
         "c0 Mkdir e; c0 Chmod e
          on c1>b1 FsyncDir: stall c1 b1 then on c1>b0 RmDir: kill b2 then on c0>b0 MkDir: kill b0
          c1 Rmdir e &; wait 100 &; c0 Stat e",
+    );
+}
+
+#[test]
+fn a_rename_that_has_lost_its_locks_replaces_nothing() {
+    check(
+        &volume(2, Dispersed(2, 1)),
+        "c0 Mkdir d; c0 Write d/b w0; c0 Write a w0
+         on c0>b3 Link: kill b0, kill b2, stall c0 b4 then on sync 2 b: mend then on Lookup #0/b: stall c1 b1
+         c0 Rename d/b a &; wait 200 &; c1 Rename a b",
+    );
+}
+
+#[test]
+fn a_lookup_that_has_lost_its_lock_creates_no_directory() {
+    check(
+        &Shape { rebalance: Some(Rebalance::AddBrick), ..volume(2, Single) },
+        "c0 Mkdir d; remount; on c0>b1 Lookup #1: cut b0 c0, mend, stall c0 b1
+         c0 Stat d &; wait 100 &; c1 RenameDirectory d e",
     );
 }
