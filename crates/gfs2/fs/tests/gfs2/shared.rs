@@ -262,6 +262,24 @@ fn a_failed_node_is_recovered() {
     }
 }
 
+#[test]
+fn recovery_takes_over_a_glock_that_a_local_thread_waits_for() {
+    let (manager, disk) = (Arc::new(LockManager::default()), Disk::image("dlm-fresh"));
+    let [first, second] = [1, 2].map(|node| Node::mount(&manager, &disk, node));
+    second.make(second.root, "file", FileType::Regular).unwrap();
+    second.fs.exchange_statfs().and_then(|()| second.fs.sync()).unwrap();
+    // Node 2 gets no more blocking callbacks, and keeps the `statfs` glock.
+    manager.state.lock().unwrap().nodes.remove(&2);
+    std::thread::scope(|scope| {
+        let waiting = scope.spawn(|| first.fs.exchange_statfs().unwrap());
+        std::thread::sleep(Duration::from_millis(100));
+        assert!(!waiting.is_finished());
+        manager.fail_node(2, &first.fs);
+    });
+    assert_eq!(first.names(first.root), ["file"]);
+    close_and_fsck(&disk, [first]);
+}
+
 /// Node 3, which last wrote the `statfs` file, fails while node 1 recovers node 2.
 #[test]
 fn another_node_fails_during_recovery() {

@@ -22,6 +22,8 @@ pub struct State {
     pub nodes: BTreeMap<usize, Arc<FileSystem>>,
     /// The numbers of the nodes that the test has made fail.
     pub failed: BTreeSet<usize>,
+    /// A failed node's journal is being recovered.
+    is_recovering: bool,
     /// A node that fails as soon as the recovering thread requests an inode glock.
     pub fails_during_recovery: Option<usize>,
     /// A node whose requests take effect at once, but return only after a delay.
@@ -36,6 +38,7 @@ impl LockManager {
         let mut state = self.state.lock().unwrap();
         state.nodes.remove(&gone);
         state.failed.insert(gone);
+        state.is_recovering = true;
         drop(state);
         RECOVERS.set(true);
         survivor.recover_journals().unwrap();
@@ -44,6 +47,7 @@ impl LockManager {
         for holders in state.holders.values_mut() {
             holders.remove(&gone);
         }
+        state.is_recovering = false;
         drop(state);
         self.changed.notify_all();
     }
@@ -64,17 +68,22 @@ impl LockModule for LockClient {
     }
 
     fn is_recovered(&self) -> bool {
-        true
+        RECOVERS.get() || !self.0.state.lock().unwrap().is_recovering
     }
 
-    fn wait_for_recovery(&self) {}
+    fn wait_for_recovery(&self) {
+        drop(self.0.changed.wait_while(self.0.state.lock().unwrap(), |state| state.is_recovering));
+    }
 
     fn lock_async(&self, name: LockName) -> Result<(), Errno> {
         let client = Self(Arc::clone(&self.0), self.1);
         std::thread::spawn(move || {
-            if client.set_mode(name, Some(LockMode::Exclusive), true) == Ok(true) {
-                let node = client.0.state.lock().unwrap().nodes.get(&client.1).cloned();
-                node.into_iter().for_each(|node| node.lock_granted(name));
+            while let Ok(is_granted) = client.set_mode(name, Some(LockMode::Exclusive), true) {
+                if is_granted {
+                    let node = client.0.state.lock().unwrap().nodes.get(&client.1).cloned();
+                    return node.into_iter().for_each(|node| node.lock_granted(name));
+                }
+                client.wait_for_recovery();
             }
         });
         Ok(())
@@ -108,7 +117,7 @@ impl LockClient {
                 let dead = state.fails_during_recovery.take();
                 state.failed.extend(dead);
             }
-            let State { holders, nodes, failed, .. } = &mut *state;
+            let State { holders, nodes, failed, is_recovering, .. } = &mut *state;
             let holders = holders.entry(name).or_default();
             let conflicts = |(other, theirs): &(&usize, &LockMode)| {
                 *other != node
@@ -124,7 +133,8 @@ impl LockClient {
                 manager.changed.notify_all();
                 return Ok(true);
             }
-            if !waits {
+            // A failure cancels the waiting requests, because recovery may need their glocks.
+            if !waits || *is_recovering && !RECOVERS.get() {
                 return Ok(false);
             }
             let mut blockers = Vec::new();
