@@ -15,6 +15,10 @@ const HEALTH_CHECK_FILE: &[u8] = b".glusterfs/health_check";
 /// A forced RMDIR moves the directory here with its contents, for later deletion.
 const LANDFILL: &[u8] = b".glusterfs/landfill";
 
+/// How often a brick process empties its landfill. Until then clients find the files in it by their gfids, which
+/// delays the deletion of their shards.
+pub const LANDFILL_INTERVAL: std::time::Duration = std::time::Duration::from_secs(1);
+
 /// How many names of one directory are held in memory while it is emptied.
 const BATCH: usize = 4096;
 

@@ -88,6 +88,7 @@ pub use client::{Call, Client};
 pub use debugging::{DebugPolicy, DelayPolicy, ErrorPolicy, Fault, Operations, TracePolicy};
 pub use dispatch::Response;
 pub use fd_table::{OpenFileCount, Opener};
+pub use health::LANDFILL_INTERVAL;
 pub use leases::{CompoundError, TICK};
 pub use locks::{ClientId, Locks, PendingReply};
 pub use mandatory::MandatoryPolicy;

@@ -99,8 +99,7 @@ pub struct Connection {
 
 pub const TO_BRICK: usize = 0;
 pub const TO_CLIENT: usize = 1;
-/// How often a brick process empties its landfill.
-const LANDFILL_INTERVAL: u64 = 5 * super::S;
+const LANDFILL_INTERVAL: u64 = gluster_brick::LANDFILL_INTERVAL.as_millis() as u64 * super::MS;
 
 #[derive(Default)]
 pub struct Server {

@@ -14,7 +14,7 @@ use super::quotad::Quotad;
 use super::statistics_file::StatisticsFile;
 use gluster_rpc::Server;
 
-/// The interval between checks of the free space and the landfill.
+/// The interval between checks of the free space.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 impl BrickService {
@@ -28,7 +28,8 @@ impl BrickService {
     pub(super) fn start_brick_monitors(server: &Arc<Server<Self>>, number: usize) {
         let (space, health) = (Arc::downgrade(server), Arc::downgrade(server));
         let (leases, quota) = (Arc::downgrade(server), Arc::downgrade(server));
-        let periodic = Arc::downgrade(server);
+        let (periodic, landfill) = (Arc::downgrade(server), Arc::downgrade(server));
+        std::thread::spawn(move || empty_landfill(&landfill, number));
         std::thread::spawn(move || run_periodic_io(&periodic, number));
         std::thread::spawn(move || serve_quota_waiters(&quota, number));
         std::thread::spawn(move || run_lease_clock(&leases, number));
@@ -90,11 +91,19 @@ fn serve_quota_waiters(server: &Weak<Server<BrickService>>, number: usize) {
 fn monitor_space(server: &Weak<Server<BrickService>>, number: usize) {
     while let Some(brick) = brick(server, number) {
         brick.check_reserve();
-        if let Err(error) = brick.clear_landfill() {
-            tracing::warn!("brick {number}: cannot empty .glusterfs/landfill: {error}");
-        }
+
         drop(brick);
         std::thread::sleep(CHECK_INTERVAL);
+    }
+}
+
+/// A large tree takes long, and must not delay the check of the reserve.
+fn empty_landfill(server: &Weak<Server<BrickService>>, number: usize) {
+    while let Some(cleared) = brick(server, number).map(|brick| brick.clear_landfill()) {
+        if let Err(error) = cleared {
+            tracing::warn!("brick {number}: cannot empty .glusterfs/landfill: {error}");
+        }
+        std::thread::sleep(if cleared.is_ok() { gluster_brick::LANDFILL_INTERVAL } else { CHECK_INTERVAL });
     }
 }
 
