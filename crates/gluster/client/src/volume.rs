@@ -243,7 +243,12 @@ impl Volume {
             return Err(Errno::NOTDIR);
         }
         let is_fresh = !self.is_distributed() || directory.layout_read_s() == self.transport.now().0;
-        if let Some(layout) = directory.layout().filter(|_| is_fresh) {
+        // The layout was read while a subvolume was unreachable that has returned since.
+        let can_fill_hole = |layout: &Layout| {
+            layout.ranges.iter().zip(&self.subvolumes).any(|(range, it)| range.is_none() && it.is_connected())
+                && !layout.is_complete()
+        };
+        if let Some(layout) = directory.layout().filter(|layout| is_fresh && !can_fill_hole(layout)) {
             return Ok(layout);
         }
         self.lookup_directory(caller, Loc::Inode(directory.gfid), directory.gfid).await?;

@@ -330,3 +330,8 @@ fn a_lookup_that_has_lost_its_lock_creates_no_directory() {
          c0 Stat d &; wait 100 &; c1 RenameDirectory d e",
     );
 }
+
+#[test]
+fn a_subvolume_takes_new_files_as_soon_as_it_returns() {
+    check(&volume(2, Single), "c0 Mkdir d; cut b0; wait 1000; c0 Write d/b; mend; c0 Write a!");
+}
