@@ -17,6 +17,7 @@ pub const SCENARIOS: &[Scenario<GlusterContext>] = &[
         run(Lockstep, [DEFAULT, REAL, DEFAULT, DEFAULT], None)
     }),
     scenario("linearizable-with-a-brick-killed", false, |_| run(Lockstep, [DEFAULT; 4], Some(KILL_BRICK))),
+    scenario("unlink-has-one-winner", false, |_| unlink_has_one_winner()),
 ];
 
 const MOUNTS: usize = 4;
@@ -45,6 +46,28 @@ const TOGETHER_MS: u32 = 6000;
 /// The fewest operations that a round of the linearizability test must complete. A round with fewer proves
 /// nothing, and fails.
 const OPERATIONS_MIN: usize = 20;
+
+/// Two mounts unlink one name at once, 200 times. Returns how often both have succeeded.
+fn unlink_races(servers: Implementation, mount: &str) -> anyhow::Result<u32> {
+    let pool: Pool = start_pool(&[servers; 2])?;
+    pool.run_at_client(&format!("set -e; for n in 0 1; do mkdir /mnt/$n; {mount} /mnt/$n; done"))?;
+    let races: &str = "for name in $(seq 200); do
+        ln -s target /mnt/0/$name
+        (for n in 0 1; do unlink /mnt/$n/$name 2>/dev/null && echo won & done; wait) | wc -l
+    done";
+    let winners: String = pool.run_at_client(races)?;
+    ensure!(winners.lines().count() == 200 && !winners.contains('0'), "winners: {winners}");
+    Ok(winners.lines().map(|count| u32::from(count != "1")).sum())
+}
+
+fn unlink_has_one_winner() -> anyhow::Result<()> {
+    println!("    both succeed with the original: {} times", unlink_races(GlusterFs, REAL)?);
+    for mount in [DEFAULT, DEFERRING] {
+        let doubles: u32 = unlink_races(Lockstep, mount)?;
+        ensure!(doubles == 0, "{mount}: both succeed {doubles} times");
+    }
+    Ok(())
+}
 
 fn run(servers: Implementation, mounts: [&str; MOUNTS], fault: Option<&str>) -> anyhow::Result<()> {
     let pool = start_pool(&[servers; 2])?;
