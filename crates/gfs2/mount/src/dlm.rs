@@ -99,7 +99,9 @@ impl DlmClient {
             let mut state = self.state();
             // Sending an event fails only if the mount is ending, so errors are ignored.
             match event {
-                ClientEvent::Joined { .. } => {}
+                ClientEvent::Joined { .. }
+                | ClientEvent::RecoveryStarted
+                | ClientEvent::RecoveryDone { .. } => {}
                 ClientEvent::Completion { lock, result, .. } if state.async_requests.remove(&lock) => {
                     if let Some(name) =
                         state.names.get(&lock).copied().filter(|_| result == LockResult::Granted)

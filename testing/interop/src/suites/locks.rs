@@ -264,7 +264,7 @@ fn pair(fixture: &mut Fixture) -> anyhow::Result<(Kernel, Ours)> {
     let (mut kernel, mut ours) = (fixture.kernel(Host::First)?, fixture.ours()?);
     start(&mut [&mut kernel], Some(&mut ours))?;
     kernel.expect_line("joined")?;
-    ensure!(matches!(ours.receive()?, ClientEvent::Joined { slot: 1.. }));
+    ensure!(matches!(ours.receive()?, ClientEvent::Joined { slot: 1.., .. }));
     Ok((kernel, ours))
 }
 
@@ -391,7 +391,7 @@ fn ours_leaves(fixture: &mut Fixture) -> anyhow::Result<()> {
     ours.join()?;
     stop(&mut [&mut kernel], None)?;
     start(&mut [&mut kernel], Some(&mut ours))?;
-    ensure!(matches!(ours.receive()?, ClientEvent::Joined { slot: 1.. }));
+    ensure!(matches!(ours.receive()?, ClientEvent::Joined { slot: 1.., .. }));
     // The kernel held the lock throughout, so the value block is still valid.
     ours.lock(1, "a", Mode::Cr)?;
     let state = ours.await_grant(1)?;

@@ -41,7 +41,7 @@ impl DlmClient {
         to.set_read_timeout(Some(TIMEOUT)).unwrap();
         let mut client = Self { from: BufReader::new(to.try_clone().unwrap()), to };
         client.send(&ClientRequest::Join("web".to_owned()));
-        assert!(matches!(client.receive(), ClientEvent::Joined { slot: 1.. }));
+        assert!(matches!(client.receive(), ClientEvent::Joined { slot: 1.., .. }));
         client
     }
 

@@ -231,6 +231,7 @@ impl Mount {
                     *wanted = mode.max(*wanted);
                 }
             }
+            ClientEvent::RecoveryStarted | ClientEvent::RecoveryDone { .. } => {}
             ClientEvent::NodeFailed => state.failures += 1,
             ClientEvent::PlockCompletion { .. } => unreachable!("the model mount uses no plocks"),
             ClientEvent::Refused(why) => panic!("the lock manager refuses a request: {why}"),

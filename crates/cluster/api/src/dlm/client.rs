@@ -64,6 +64,10 @@ pub enum ClientRequest {
     /// Reverts [`ClientRequest::RequireRecovery`]: the shared data is consistent, as after a clean unmount.
     #[serde(rename = "Unguard")]
     MarkClean,
+    /// Subscribes to [`ClientEvent::RecoveryStarted`] and [`ClientEvent::RecoveryDone`] (`dlm_lockspace_ops`).
+    /// The first event is a `RecoveryDone` with the current generation. Valid only if
+    /// [`ClientEvent::Joined`] had `has_kernel_peers`, because the first release does not know it.
+    WatchRecovery,
 }
 
 /// The byte range, owner and type of a POSIX lock request.
@@ -123,6 +127,10 @@ pub enum ClientEvent {
     Joined {
         /// This node's slot, from 1 up, stable while the node is a member. GFS2 uses journal `slot - 1`.
         slot: u16,
+        /// Nodes with the kernel's DLM can be members, and nodes of the first release cannot. GFS2 then
+        /// coordinates journal recovery through its control lock.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        has_kernel_peers: bool,
     },
     /// The completion callback (AST) for a lock's request, conversion or unlock.
     #[serde(rename = "Done")]
@@ -151,6 +159,16 @@ pub enum ClientEvent {
     /// locks are granted to others.
     #[serde(rename = "Gone")]
     NodeFailed,
+    /// The lockspace's members are changing (`recover_prep`). Sent before any lock of a departed member is
+    /// granted to others.
+    RecoveryStarted,
+    /// The lockspace runs again after a change of members (`recover_slot` and `recover_done`).
+    RecoveryDone {
+        /// The number of this recovery, which is the same on all members.
+        generation: u32,
+        /// The slots of the members that have left or failed since the previous `RecoveryDone`.
+        departed_slots: Vec<u16>,
+    },
     /// The deadline of this node's write lease, in nanoseconds of `CLOCK_BOOTTIME`. After it, other nodes may
     /// take over the client's locks. Sent repeatedly to clients that requested
     /// [`ClientRequest::RequireRecovery`].

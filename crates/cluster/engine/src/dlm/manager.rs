@@ -1,5 +1,6 @@
 //! A node's lock manager: its lockspaces, their local clients, and the sessions with other nodes.
 
+mod recovery_watch;
 mod requests;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -12,6 +13,7 @@ use cluster_format::dlm::{Body, Packet, RcomBody, lockspace_id};
 use super::lockspace::{Effect, Lockspace};
 use super::lockspace_membership::LockspaceCommand;
 use super::midcomms::MidcommsNode;
+use recovery_watch::RecoveryWatch;
 use requests::RequestError;
 
 /// Identifies the connection of one local client.
@@ -39,6 +41,7 @@ pub enum Output {
 #[derive(Debug)]
 pub struct Manager {
     me: NodeId,
+    has_kernel_peers: bool,
     lockspaces: BTreeMap<String, LockspaceEntry>,
     /// The lockspace that each client has joined.
     clients: BTreeMap<ClientId, String>,
@@ -79,6 +82,7 @@ struct Client {
     needs_recovery: bool,
     /// The client has disconnected, and its locks are being released.
     is_gone: bool,
+    recovery_watch: Option<RecoveryWatch>,
     /// Maps the id by which this client names each of its locks to the DLM lock id in the lockspace.
     locks: BTreeMap<u64, u32>,
 }
@@ -86,7 +90,18 @@ struct Client {
 impl Manager {
     /// Creates the lock manager of node `me`, without lockspaces.
     pub fn new(me: NodeId) -> Self {
-        Self { me, lockspaces: BTreeMap::new(), clients: BTreeMap::new(), midcomms: BTreeMap::new() }
+        Self {
+            me,
+            has_kernel_peers: false,
+            lockspaces: BTreeMap::new(),
+            clients: BTreeMap::new(),
+            midcomms: BTreeMap::new(),
+        }
+    }
+
+    /// Creates the lock manager of a node whose lockspaces can have members with the kernel's DLM.
+    pub fn with_kernel_peers(me: NodeId) -> Self {
+        Self { has_kernel_peers: true, ..Self::new(me) }
     }
 
     /// Returns the state of each lockspace on this node, by name, for the coordinator (the node that stops
@@ -116,7 +131,12 @@ impl Manager {
                     out.extend(to_notify.map(|(id, _)| Output::Event(*id, ClientEvent::NodeFailed)));
                 }
                 let mut effects = Vec::new();
-                entry.lockspace.start(members, &new, &mut effects);
+                let departed_slots: Vec<u16> = entry.lockspace.start(members, &new, &mut effects);
+                for (id, client) in &mut entry.clients {
+                    let event: Option<ClientEvent> =
+                        client.recovery_watch.as_mut().and_then(|watch| watch.start(&departed_slots));
+                    out.extend(event.map(|event| Output::Event(*id, event)));
+                }
                 let entries = &self.lockspaces;
                 let has = |entry: &LockspaceEntry, node: &NodeId| {
                     entry.lockspace.members().contains(node) && !entry.lost.contains(node)
@@ -194,7 +214,11 @@ impl Manager {
             }
             return;
         }
-        entry.deferred.push_back((client, Some(request)));
+        if request != ClientRequest::WatchRecovery {
+            entry.deferred.push_back((client, Some(request)));
+        } else if let Some(client_state) = entry.clients.get_mut(&client) {
+            client_state.recovery_watch = Some(RecoveryWatch::new());
+        }
         self.run_deferred(&name, out);
     }
 
@@ -354,6 +378,7 @@ impl Manager {
 
     /// If the lockspace is running, confirms pending joins and executes the deferred requests in order.
     fn run_deferred(&mut self, name: &str, out: &mut Vec<Output>) {
+        let has_kernel_peers: bool = self.has_kernel_peers;
         loop {
             let entry = self.entry_mut(name);
             if !entry.is_started || entry.must_leave || !entry.lockspace.is_running() {
@@ -363,9 +388,16 @@ impl Manager {
                 entry.generation = entry.lockspace.generation();
                 entry.last_running_members = entry.lockspace.members().to_vec();
             }
-            for (id, client) in entry.clients.iter_mut().filter(|(_, client)| !client.has_joined) {
-                client.has_joined = true;
-                out.push(Output::Event(*id, ClientEvent::Joined { slot: entry.lockspace.slot() }));
+            for (id, client) in &mut entry.clients {
+                if !std::mem::replace(&mut client.has_joined, true) {
+                    out.push(Output::Event(
+                        *id,
+                        ClientEvent::Joined { slot: entry.lockspace.slot(), has_kernel_peers },
+                    ));
+                }
+                let event: Option<ClientEvent> =
+                    client.recovery_watch.as_mut().and_then(|watch| watch.finish(entry.generation));
+                out.extend(event.map(|event| Output::Event(*id, event)));
             }
             let Some((client, request)) = entry.deferred.pop_front() else { return };
             let mut effects = Vec::new();

@@ -541,7 +541,7 @@ proptest! {
                 Some(2) => drop(ours.cancel(id, &mut out)),
                 Some(3) => ours.drop_unused_resources(&mut out),
                 Some(4) => ours.stop(),
-                Some(5) if !ours.is_running() => ours.start((1..=from).collect(), &[], &mut out),
+                Some(5) if !ours.is_running() => drop(ours.start((1..=from).collect(), &[], &mut out)),
                 Some(6..=9) => {
                     let name = vec![b'a'; length + 1];
                     let record = Box::new(RcomLock::new(&lock, &name));

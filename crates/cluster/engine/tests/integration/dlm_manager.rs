@@ -19,6 +19,7 @@ struct Client {
     /// For each lock id: the lock's resource, its granted mode, and whether an operation is pending.
     locks: BTreeMap<u64, (u8, Option<Mode>, bool)>,
     blocking: BTreeSet<u64>,
+    recoveries: Vec<ClientEvent>,
     latest: u64,
 }
 
@@ -70,6 +71,9 @@ impl Cluster {
                         | ClientEvent::NodeFailed
                         | ClientEvent::WriteLease(_)
                         | ClientEvent::PlockCompletion { .. } => {}
+                        ClientEvent::RecoveryStarted | ClientEvent::RecoveryDone { .. } => {
+                            client.recoveries.push(event)
+                        }
                         ClientEvent::Refused(why) => panic!("{why}"),
                         ClientEvent::Blocking { lock, .. } => drop(client.blocking.insert(lock)),
                         ClientEvent::Completion { lock, result, state } => {
@@ -350,6 +354,31 @@ fn a_node_that_rejoins_at_once_leaves_no_stale_locks() {
 
 /// A persistent lock becomes an orphan when its client disconnects. Another client adopts it, and a purge
 /// finally releases it.
+#[test]
+fn a_watching_client_learns_the_slots_of_departed_members() {
+    let mut cluster = Cluster::new(3);
+    for id in 1..=3 {
+        cluster.connect_client(id, 0);
+    }
+    cluster.settle();
+    // Node 1 assigns the slots, and node 3 only receives the table.
+    for id in [1, 3] {
+        cluster.request(id, id.into(), ClientRequest::WatchRecovery);
+    }
+    cluster.lose(2);
+    cluster.settle();
+    for id in [1, 3] {
+        assert_eq!(
+            cluster.node(id).clients[&id.into()].recoveries,
+            [
+                ClientEvent::RecoveryDone { generation: 1, departed_slots: vec![] },
+                ClientEvent::RecoveryStarted,
+                ClientEvent::RecoveryDone { generation: 2, departed_slots: vec![2] },
+            ]
+        );
+    }
+}
+
 #[test]
 fn a_persistent_lock_outlives_its_client() {
     let mut cluster = Cluster::new(2);

@@ -70,7 +70,7 @@ impl DlmClient {
         let mut state = State::default();
         let slot = loop {
             match frame::decode("DLM event", &frame::receive(&mut reader, "DLM event", None)?)? {
-                ClientEvent::Joined { slot } => break slot,
+                ClientEvent::Joined { slot, .. } => break slot,
                 ClientEvent::WriteLease(until_ns) => state.lease_expiry_ns = until_ns,
                 // Mounting recovers all unused journals anyway.
                 ClientEvent::NodeFailed => {}

@@ -72,8 +72,8 @@ impl Lockspace {
     ///
     /// The caller must ensure that all `members` have stopped and that former members can no longer write. A
     /// lost node may rejoin only after the others were started without it. All state about the nodes in `new`
-    /// is discarded, and they send their locks again if they have any.
-    pub fn start(&mut self, mut members: Vec<NodeId>, new: &[NodeId], out: &mut Vec<Effect>) {
+    /// is discarded, and they send their locks again if they have any. Returns the slots that became free.
+    pub fn start(&mut self, mut members: Vec<NodeId>, new: &[NodeId], out: &mut Vec<Effect>) -> Vec<u16> {
         members.sort_unstable();
         assert!(members.contains(&self.me), "node {} is not one of {members:?}", self.me);
         let is_new = new.contains(&self.me);
@@ -82,10 +82,12 @@ impl Lockspace {
         self.purge_departed(&known);
         self.recovering.as_mut().expect("the lockspace was stopped").step = Some(0);
         self.plocks.start(&members);
+        let departed_slots: Vec<u16> = self.slots.take_departed(&known);
         self.slots.start();
         self.members = members;
         self.clear_directory();
         self.advance(out);
+        departed_slots
     }
 
     /// Discards the mastership and queued messages of nodes outside `members`, and marks their locks for

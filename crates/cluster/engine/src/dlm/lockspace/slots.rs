@@ -18,6 +18,8 @@ pub(super) struct Slots {
     pub(super) all: Vec<(NodeId, u16)>,
     /// The slot and generation that each member has reported in the current recovery.
     reported: BTreeMap<NodeId, (u16, u32)>,
+    /// The slot of each member, as of the latest assignment that this node has seen.
+    assigned: Vec<(NodeId, u16)>,
 }
 
 impl Slots {
@@ -25,6 +27,11 @@ impl Slots {
     pub(super) fn start(&mut self) {
         self.all.clear();
         self.reported.clear();
+    }
+
+    /// Forgets the nodes that are not among `members`, and returns their slots.
+    pub(super) fn take_departed(&mut self, members: &[NodeId]) -> Vec<u16> {
+        self.assigned.extract_if(.., |(node, _)| !members.contains(node)).map(|(_, slot)| slot).collect()
     }
 
     /// Records the slot and generation from a member's status reply.
@@ -36,6 +43,7 @@ impl Slots {
     pub(super) fn accept_assignment(&mut self, me: NodeId, generation: u32, all: &[(NodeId, u16)]) {
         if let Some((_, slot)) = all.iter().find(|(node, _)| *node == me) {
             (self.own, self.generation) = (*slot, generation);
+            self.assigned = all.to_vec();
         }
     }
 
@@ -54,6 +62,7 @@ impl Slots {
             }
         }
         self.own = all.iter().find(|(node, _)| *node == me).map_or(0, |(_, slot)| *slot);
+        self.assigned.clone_from(&all);
         self.all = all;
     }
 }

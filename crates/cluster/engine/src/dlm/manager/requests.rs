@@ -38,7 +38,10 @@ impl LockspaceEntry {
         // The client id stands in for the pid, which means nothing on other nodes.
         let pid = client as u32;
         match request {
-            ClientRequest::Join(_) | ClientRequest::RequireRecovery | ClientRequest::MarkClean => {
+            ClientRequest::Join(_)
+            | ClientRequest::RequireRecovery
+            | ClientRequest::MarkClean
+            | ClientRequest::WatchRecovery => {
                 unreachable!("these requests are never deferred")
             }
             ClientRequest::Lock { lock, name, mode, flags, wants_bast } => {
