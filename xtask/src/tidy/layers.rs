@@ -68,6 +68,7 @@ const LAYERS: &[(Layer, &[&str])] = &[
             "nbd",
             "observe",
             "os",
+            "threads",
             "tls",
         ],
     ),
@@ -141,6 +142,7 @@ const WITHIN_LAYER: &[(&str, &str)] = &[
     ("nbd", "block"),
     ("observe", "control"),
     ("observe", "os"),
+    ("threads", "os"),
 ];
 
 /// The permitted dependencies on engine crates (state machines without I/O): pairs of a crate and an
