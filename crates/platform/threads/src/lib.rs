@@ -1,29 +1,52 @@
 //! Threads, locks and clocks for code that also runs in a deterministic simulation.
 //!
-//! The signatures are those of `std`. Code that uses this crate must block, start threads and read clocks
-//! through it alone.
+//! The signatures are those of `std`, and so is the implementation, unless the calling thread has a
+//! [`simulation::Scheduler`]. Then threads are that scheduler's tasks, and clocks show its virtual time. Code
+//! that uses this crate must block, start threads and read clocks through it alone.
 
-#![forbid(unsafe_code)]
+mod clock;
+mod condvar;
+mod local;
+mod mutex;
+pub mod simulation;
 
-pub use std::sync::{Condvar, Mutex, MutexGuard, WaitTimeoutResult};
-pub use std::thread::sleep;
-pub use std::thread_local;
-pub use std::time::Instant;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::io;
+use std::time::Duration;
 
-pub use os::clock::boottime_ns;
+pub use clock::{Instant, boottime_ns, system_time};
+pub use condvar::{Condvar, WaitTimeoutResult};
+pub use local::LocalKey;
+pub use mutex::{Mutex, MutexGuard};
+
+use simulation::{state, task};
 
 /// Starts a detached thread.
 pub fn spawn(work: impl FnOnce() + Send + 'static) {
-    std::thread::spawn(work);
+    if state::is_simulated() {
+        simulation::spawn("unnamed", work);
+    } else {
+        std::thread::spawn(work);
+    }
 }
 
 /// Starts a detached thread with a name, which a simulation's report of a hang shows.
-pub fn spawn_named(name: &str, work: impl FnOnce() + Send + 'static) -> std::io::Result<()> {
+///
+/// # Errors
+/// If the system cannot create a thread.
+pub fn spawn_named(name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<()> {
+    if state::is_simulated() {
+        simulation::spawn(name, work);
+        return Ok(());
+    }
     std::thread::Builder::new().name(name.to_owned()).spawn(work).map(drop)
 }
 
-/// The time since the Unix epoch.
-pub fn system_time() -> Duration {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
+/// Blocks the calling thread for at least `duration`.
+#[track_caller]
+pub fn sleep(duration: Duration) {
+    if state::is_simulated() {
+        task::block(state::Wait::Sleep, Some(duration));
+    } else {
+        std::thread::sleep(duration);
+    }
 }
