@@ -114,6 +114,12 @@ pub const NEEDS: &[Need] = &[
         crates: &[],
     },
     Need {
+        what: "interop-gfs2-mixed",
+        packages: &["procps", "python3"],
+        includes: &["interop-gfs2-kernels"],
+        crates: &[],
+    },
+    Need {
         what: "interop-nbd",
         packages: &["libnbd-bin", "fio", "qemu-utils"],
         includes: &["build"],
@@ -217,6 +223,7 @@ pub const NEEDS: &[Need] = &[
             "monitoring",
             "interop-drbd",
             "interop-gfs2",
+            "interop-gfs2-mixed",
             "interop-nbd",
             "interop-cluster",
             "interop-locks",

@@ -21,6 +21,7 @@ pub const INTEROP: &[(&str, &str)] = &[
     ("gfs2-tools", "interop-gfs2-tools"),
     ("gfs2", "interop-gfs2"),
     ("gfs2-shared", "interop-gfs2-tools"),
+    ("gfs2-mixed", "interop-gfs2-mixed"),
     ("nbd", "interop-nbd"),
     ("gluster-servers", "interop-gluster-servers"),
     ("gluster-client", "interop-gluster-servers"),
@@ -73,6 +74,9 @@ pub struct InteropOptions {
     /// The first of those seeds
     #[arg(long, value_name = "SEED", default_value_t = 0, requires = "seeds")]
     from: u64,
+    /// For the suite `gfs2-mixed`: run this implementation on every node, as a reference
+    #[arg(long, value_name = "IMPLEMENTATION", value_parser = ["kernel", "lockstep"])]
+    all_nodes: Option<String>,
     /// Run one share of the scenarios; 1/2 and 2/2 can run in parallel
     #[arg(long, value_name = "PART/PARTS", default_value = "1/1")]
     partition: String,
@@ -123,7 +127,17 @@ fn releases(workspace: &Workspace, options: &InteropOptions) -> anyhow::Result<b
 /// `name`.
 fn scenarios(workspace: &Workspace, name: Option<&str>, options: &InteropOptions) -> anyhow::Result<Command> {
     let InteropOptions {
-        quick, list, only, source, original_client, gluster, seeds, from, partition, ..
+        quick,
+        list,
+        only,
+        source,
+        original_client,
+        gluster,
+        seeds,
+        from,
+        all_nodes,
+        partition,
+        ..
     } = options;
     // Scenarios use the load generator of the crate `mirror`.
     let programs: PathBuf = workspace.build_programs(&["interop", "lockstep", "mirror"], Profile::Dev)?;
@@ -147,6 +161,9 @@ fn scenarios(workspace: &Workspace, name: Option<&str>, options: &InteropOptions
     }
     if *original_client {
         interop.arg("--original-client");
+    }
+    if let Some(implementation) = all_nodes {
+        interop.args(["--all-nodes", implementation]);
     }
     if let Some(seeds) = seeds {
         interop.args(["--seeds", &seeds.to_string(), "--from", &from.to_string()]);

@@ -51,6 +51,9 @@ pub struct Work {
     /// How long to run
     #[arg(long, value_name = "MS")]
     pub ms: u64,
+    /// Stop earlier, as soon as this file exists
+    #[arg(long, value_name = "FILE")]
+    pub until: Option<PathBuf>,
     /// Number of concurrent threads
     #[arg(long, default_value_t = 2)]
     pub threads: u32,
@@ -181,7 +184,7 @@ impl<'a> Thread<'a> {
     }
 
     fn work_until(mut self, end: Instant) -> io::Result<()> {
-        while Instant::now() < end {
+        while Instant::now() < end && !self.work.until.as_deref().is_some_and(Path::exists) {
             let operation = self.choose();
             self.record(EventKind::Call(operation));
             let done = self.execute(operation);

@@ -38,7 +38,7 @@ impl Container {
         if let Some(stdout) = unshare.stdout.take() {
             BufReader::new(stdout).read_line(&mut first_line)?;
         }
-        let init = child_of(unshare.id()).unwrap_or_default();
+        let init = subprocess::child_of(unshare.id()).unwrap_or_default();
         let container = Self { unshare, init };
         ensure!(first_line.trim() == "ready" && init != 0, "the container {arguments:?} did not start");
         Ok(container)
@@ -52,6 +52,11 @@ impl Container {
     /// Translates a path inside the container to one that this process can open.
     pub fn path(&self, inside: &str) -> PathBuf {
         PathBuf::from(format!("/proc/{}/root{inside}", self.init))
+    }
+
+    /// Kills all processes, and returns once they have exited.
+    pub fn kill(&self) -> anyhow::Result<()> {
+        subprocess::kill_namespace(&self.unshare)
     }
 
     /// Runs a shell script in the container and waits for it. /run/bin comes first in its `PATH`.
@@ -87,10 +92,4 @@ impl Drop for Container {
         let _ = self.unshare.kill();
         let _ = self.unshare.wait();
     }
-}
-
-/// The pid of a process's first child.
-fn child_of(pid: u32) -> Option<u32> {
-    let children = std::fs::read_to_string(format!("/proc/{pid}/task/{pid}/children")).ok()?;
-    children.split_whitespace().next()?.parse().ok()
 }

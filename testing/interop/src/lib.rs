@@ -8,6 +8,8 @@
 
 mod container;
 pub mod drbd_node;
+pub mod file_lock;
+mod gfs2_fsck;
 pub mod kernel_locks;
 pub mod kernel_reader;
 mod lockstep;

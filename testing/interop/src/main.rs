@@ -9,6 +9,7 @@ use clap::{Parser, Subcommand};
 use history::{Event, Work};
 use interop::scenario::{Partition, Selection};
 use interop::suites::SUITES;
+use interop::suites::gfs2_mixed::{self, Implementation};
 use interop::uml;
 
 #[derive(Parser)]
@@ -48,6 +49,9 @@ struct Cli {
     /// The first of those seeds
     #[arg(long, value_name = "SEED", default_value_t = 0, requires = "seeds")]
     from: u64,
+    /// For `gfs2-mixed`: run this implementation on every node, as a reference
+    #[arg(long, value_name = "IMPLEMENTATION")]
+    all_nodes: Option<Implementation>,
     /// Run only this share of the scenarios; 1/3, 2/3 and 3/3 can run in parallel
     #[arg(long, value_name = "PART/PARTS", default_value = "1/1")]
     partition: Partition,
@@ -66,6 +70,10 @@ enum Program {
     },
     /// Run a test workload on the files from `prepare`, and print each result
     Work(Work),
+    /// Take or test a lock on a file
+    FileLock(interop::file_lock::FileLock),
+    /// Show the rolling migration of `gfs2-mixed`, for `cargo xtask demo migrate`
+    Migrate,
     /// Read disk images with the kernel's GFS2
     KernelReader,
     /// Act as a node of a lockspace of the kernel's DLM
@@ -89,6 +97,8 @@ fn main() -> ExitCode {
             Program::Tree(command) => command.run(),
             Program::Prepare { top } => Work::prepare(&top).map_err(Into::into),
             Program::Work(work) => work.run(print_event).map_err(Into::into),
+            Program::FileLock(lock) => lock.run(),
+            Program::Migrate => gfs2_mixed::demonstrate(),
             Program::KernelReader => interop::kernel_reader::serve(),
             Program::KernelLocks(nodes) => nodes.serve(),
         };
@@ -122,11 +132,16 @@ fn main() -> ExitCode {
         write_fixtures,
         seeds,
         from,
+        all_nodes,
         partition,
         ..
     } = cli;
     if gluster.is_some() && (!suite.name.starts_with("gluster-") || suite.name == "gluster-tests") {
         eprintln!("interop: --gluster is an option of the `gluster-` suites, except `gluster-tests`");
+        return ExitCode::from(2);
+    }
+    if all_nodes.is_some() && suite.name != "gfs2-mixed" {
+        eprintln!("interop: --all-nodes is an option of the suite `gfs2-mixed`");
         return ExitCode::from(2);
     }
     let seeds: Option<Range<u64>> = seeds.map(|count| from..from.saturating_add(count));
@@ -140,6 +155,7 @@ fn main() -> ExitCode {
         old,
         write_fixtures,
         seeds,
+        all_nodes,
         partition,
     };
     match (suite.run)(&selection) {

@@ -8,6 +8,7 @@ use std::time::Instant;
 
 use crate::lockstep;
 use crate::subprocess;
+use crate::suites::gfs2_mixed::Implementation;
 
 /// One test, which runs on its suite's shared context `C`.
 pub struct Scenario<C> {
@@ -77,6 +78,8 @@ pub struct Selection {
     pub write_fixtures: Option<PathBuf>,
     /// The seeds that the suite `scheduler` runs instead of its fixed ones.
     pub seeds: Option<Range<u64>>,
+    /// For the suite `gfs2-mixed`: the one implementation that replaces both in every scenario.
+    pub all_nodes: Option<Implementation>,
     /// This process's share of the selected scenarios.
     pub partition: Partition,
 }
@@ -206,6 +209,7 @@ mod tests {
                 old: None,
                 write_fixtures: None,
                 seeds: None,
+                all_nodes: None,
                 partition: "1/1".parse().unwrap(),
             };
             assert_eq!(run(&scenarios, &selection, || Ok(())).unwrap(), expected, "--only {only}");

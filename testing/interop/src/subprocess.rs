@@ -4,7 +4,8 @@ use std::io::Read;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
+use rustix::process::{Pid, Signal, kill_process};
 
 /// The exit status and output of a program.
 #[derive(Debug)]
@@ -58,6 +59,32 @@ pub fn words(line: &str) -> Command {
     let mut command = Command::new(words.next().unwrap_or_default());
     command.args(words);
     command
+}
+
+/// The pid of a process's first child.
+pub fn child_of(pid: u32) -> Option<u32> {
+    let children = std::fs::read_to_string(format!("/proc/{pid}/task/{pid}/children")).ok()?;
+    children.split_whitespace().next()?.parse().ok()
+}
+
+/// Kills an `unshare --pid --kill-child`, and waits until every process in its namespace has exited.
+pub fn kill_namespace(unshare: &Child) -> anyhow::Result<()> {
+    const LIMIT: Duration = Duration::from_secs(60);
+    let Some(init) = child_of(unshare.id()) else { return Ok(()) };
+    kill_process(Pid::from_child(unshare), Signal::KILL)?;
+    // The init of a namespace becomes a zombie only after all its other processes.
+    let is_running =
+        || std::fs::read_to_string(format!("/proc/{init}/stat")).is_ok_and(|stat| !stat.contains(") Z "));
+    let started = Instant::now();
+    while is_running() {
+        ensure!(
+            started.elapsed() < LIMIT,
+            "processes of a killed namespace still run after {} s",
+            LIMIT.as_secs()
+        );
+        std::thread::sleep(Duration::from_millis(2));
+    }
+    Ok(())
 }
 
 fn collect(pipe: Option<impl Read + Send + 'static>) -> std::thread::JoinHandle<Vec<u8>> {

@@ -5,6 +5,7 @@ mod drbd;
 mod drbdmeta;
 mod gfs2;
 mod gfs2_kernels;
+pub mod gfs2_mixed;
 pub mod gfs2_shared;
 mod gfs2_tools;
 mod gluster_bricks;
@@ -93,6 +94,11 @@ pub const SUITES: &[Suite] = &[
         name: "gfs2-kernels",
         against: "the checks of gfs2-shared on the kernel's GFS2 and DLM, on two User Mode Linux nodes",
         run: gfs2_kernels::run,
+    },
+    Suite {
+        name: "gfs2-mixed",
+        against: "kernel nodes with Corosync and dlm_controld, on one GFS2 together with Lockstep's",
+        run: gfs2_mixed::run,
     },
     Suite {
         name: "locks",

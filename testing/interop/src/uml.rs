@@ -1,10 +1,12 @@
 //! Nodes that have their own kernel: User Mode Linux on a bridge in a private network namespace.
 
 mod guest;
+mod machine;
 mod node;
 mod segment;
 
 pub use guest::{GUEST_VARIABLE, MAILBOX, guest_main};
+pub use machine::Machine;
 pub use node::Node;
 pub use segment::Segment;
 

@@ -66,6 +66,12 @@ impl Segment {
         Ok(())
     }
 
+    /// Takes a tap or a veth off the bridge. Its frames are dropped silently, and its link stays up.
+    pub fn isolate(&self, port: &str) -> anyhow::Result<()> {
+        output(&mut words(&format!("ip link set {port} nomaster")))?;
+        Ok(())
+    }
+
     /// Sets a veth from [`Self::plug_namespace`] up or down. While it is down, frames are dropped silently.
     /// Do not use this on a tap: User Mode Linux does not recover from that.
     pub fn set_cable(&self, port: &str, plugged: bool) -> anyhow::Result<()> {

@@ -12,47 +12,14 @@ use tree::manifest::Manifest;
 
 use crate::container::Container;
 use crate::drbd_node::DrbdNode;
+use crate::gfs2_fsck::{self, UNLINKED, UNWRITTEN};
 use crate::lockstep;
-use crate::subprocess::{self, Finished, output};
+use crate::subprocess::{Finished, output};
 use crate::tutorial::Host;
 use crate::uml::{MAILBOX, Node, Segment};
 
 /// The timeout of one script, longer than any should take.
 const SCRIPT_TIME_MAX: Duration = Duration::from_secs(300);
-
-/// Fragments of the lines that fsck.gfs2 prints for a consistent file system.
-const PASSES: &[&str] = &[
-    "Initializing fsck",
-    "Validating resource group index.",
-    "resource group check: Checking if all rgrp and rindex values are good.",
-    "(level 1 passed)",
-    "Starting ",
-    "Reconciling bitmaps.",
-    " completed in ",
-    "fsck.gfs2 complete",
-];
-
-/// Fragments of the lines that fsck.gfs2 prints about unlinked inodes that still have blocks.
-const UNLINKED: &[&str] = &[
-    "but FSCK saw 0 (free)",
-    "left inconsistent",
-    "free count inconsistent",
-    "Inode count inconsistent",
-    // fsck.gfs2 counts those blocks as free, so the statfs counters differ too.
-    "statfs",
-    "blocks: ",
-    "free: ",
-    "dinodes: ",
-];
-
-/// What fsck.gfs2 prints about an inode that the kernel allocated but had not written. `gfs2_create_inode`
-/// uses two transactions, and another node's request for the resource group often flushes the log between
-/// them.
-const UNWRITTEN: &[&str] = &[
-    "Found invalid inode at block",
-    "was 'inode', should be free.",
-    "The bitmap inconsistency was ignored.",
-];
 
 /// Shell code that is prepended to every GFS2 test script. It defines `$disk` and the functions `tree`,
 /// `attach`, `detach` and `released`. `$internal` is `-i` in User Mode Linux, which keeps mount(8) from
@@ -262,17 +229,6 @@ impl Stage {
     }
 
     fn check_allowing(&self, allowed: &[&str]) -> anyhow::Result<()> {
-        const SHOWN_MAX: usize = 20;
-        let mut fsck = Command::new("fsck.gfs2");
-        let Finished { status, stdout, stderr } =
-            subprocess::finish(fsck.arg("-n").arg(self.disk()), SCRIPT_TIME_MAX)?;
-        let is_known =
-            |line: &&str| line.is_empty() || PASSES.iter().chain(allowed).any(|words| line.contains(words));
-        let complaints: Vec<&str> =
-            stdout.lines().chain(stderr.lines()).filter(|line| !is_known(line)).collect();
-        let is_fine = complaints.is_empty() && (status == Some(0) || !allowed.is_empty());
-        let shown = complaints[..complaints.len().min(SHOWN_MAX)].join("\n");
-        ensure!(is_fine, "fsck.gfs2 -n: status {status:?}, {} lines:\n{shown}", complaints.len());
-        Ok(())
+        gfs2_fsck::check(&self.disk(), allowed)
     }
 }

@@ -1,0 +1,62 @@
+//! Runs `fsck.gfs2 -n` of gfs2-utils, and judges each line that it prints.
+
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::ensure;
+
+use crate::subprocess::{self, Finished};
+
+const TIME_MAX: Duration = Duration::from_secs(300);
+
+/// Fragments of the lines that fsck.gfs2 prints for a consistent file system.
+const PASSES: &[&str] = &[
+    "Initializing fsck",
+    "Validating resource group index.",
+    "resource group check: Checking if all rgrp and rindex values are good.",
+    "(level 1 passed)",
+    "Starting ",
+    "Reconciling bitmaps.",
+    " completed in ",
+    "fsck.gfs2 complete",
+];
+
+/// Fragments of the lines that fsck.gfs2 prints about unlinked inodes that still have blocks.
+pub const UNLINKED: &[&str] = &[
+    "but FSCK saw 0 (free)",
+    "left inconsistent",
+    "free count inconsistent",
+    "Inode count inconsistent",
+    // fsck.gfs2 counts those blocks as free, so the statfs counters differ too.
+    "statfs",
+    "blocks: ",
+    "free: ",
+    "dinodes: ",
+];
+
+/// Fragments of the lines about a `statfs` file that lacks the nodes' latest changes.
+pub const STATFS: &[&str] = &["statfs", "blocks: ", "free: ", "dinodes: "];
+
+/// What fsck.gfs2 prints about an inode that the kernel allocated but had not written. `gfs2_create_inode`
+/// uses two transactions, and another node's request for the resource group often flushes the log between
+/// them.
+pub const UNWRITTEN: &[&str] = &[
+    "Found invalid inode at block",
+    "was 'inode', should be free.",
+    "The bitmap inconsistency was ignored.",
+];
+
+/// Checks the image `disk`. Fails on any complaint that contains none of the fragments in `allowed`.
+pub fn check(disk: &Path, allowed: &[&str]) -> anyhow::Result<()> {
+    const SHOWN_MAX: usize = 20;
+    let mut fsck = Command::new("fsck.gfs2");
+    let Finished { status, stdout, stderr } = subprocess::finish(fsck.arg("-n").arg(disk), TIME_MAX)?;
+    let is_known =
+        |line: &&str| line.is_empty() || PASSES.iter().chain(allowed).any(|words| line.contains(words));
+    let complaints: Vec<&str> = stdout.lines().chain(stderr.lines()).filter(|line| !is_known(line)).collect();
+    let is_fine = complaints.is_empty() && (status == Some(0) || !allowed.is_empty());
+    let shown = complaints[..complaints.len().min(SHOWN_MAX)].join("\n");
+    ensure!(is_fine, "fsck.gfs2 -n: status {status:?}, {} lines:\n{shown}", complaints.len());
+    Ok(())
+}

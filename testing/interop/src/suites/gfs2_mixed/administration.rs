@@ -1,0 +1,75 @@
+//! Growing, adding journals and freezing, on one implementation while the other has the file system mounted.
+
+use std::process::Command;
+
+use anyhow::{Context, ensure};
+
+use super::cluster::{Cluster, OPTIONS};
+use super::job::Job;
+use super::services::mount;
+use super::space::{PROMPT_STATFS, Usage, await_usage};
+use super::workload::{COHERENT, Workload};
+use crate::gfs2_fsck::{self, STATFS};
+use crate::subprocess::output;
+
+/// `actor` grows the file system under load, and `other` must be able to use the new space.
+pub fn grow(cluster: &mut Cluster, actor: usize, other: usize) -> anyhow::Result<()> {
+    const LARGE: &str = "fallocate -l 150M $top/large";
+    let (actor, other) = (cluster.node(actor), cluster.node(other));
+    cluster.format(96, 2)?;
+    cluster.mount_all(PROMPT_STATFS)?;
+    let small = Usage::on(&other)?;
+    let mut workload = Workload::start(&cluster.nodes(), COHERENT)?;
+    workload.advance(30)?;
+    actor.run("gfs2_grow $top")?;
+    workload.advance(30)?;
+    workload.check()?;
+    await_usage(cluster, "the new size", |usage| usage.blocks > small.blocks * 4)?;
+    other.run(&format!("{LARGE}-1"))?;
+    actor.run(&format!("{LARGE}-2")).map(drop)
+}
+
+/// Node 3 finds no journal until node 1 has added one. When it then loses power, the others must replay a
+/// journal that did not exist when they mounted.
+pub fn add_journal(cluster: &mut Cluster) -> anyhow::Result<()> {
+    let [actor, second, third] = [1, 2, 3].map(|id| cluster.node(id));
+    cluster.format(256, 2)?;
+    mount(&actor, OPTIONS)?;
+    mount(&second, OPTIONS)?;
+    ensure!(mount(&third, OPTIONS).is_err(), "three nodes have mounted a file system with two journals");
+    actor.run("gfs2_jadd -j 1 -J 32 $top")?;
+    mount(&third, OPTIONS)?;
+    third.run("mkdir $top/new; seq 1000 >$top/new/file; sync $top/new/file $top/new $top")?;
+    cluster.cut_power(3)?;
+    cluster.await_fencing(3)?;
+    cluster.on_all(|node| node.expect("wc -l <$top/new/file", "1000"))?;
+    cluster.rejoin(3, third.implementation())?.run("rm -r $top/new").map(drop)
+}
+
+/// While `actor` has the file system frozen, writers on `other` must wait, the disk must not change, and a
+/// copy of it must need no recovery. The second round shows that the thaw has restored every node's state.
+pub fn freeze(cluster: &mut Cluster, actor: usize, other: usize) -> anyhow::Result<()> {
+    let (actor, other) = (cluster.node(actor), cluster.node(other));
+    let [freeze, thaw] = match actor.is_kernel() {
+        true => ["fsfreeze --freeze $top", "fsfreeze --unfreeze $top"],
+        false => ["lockstep gfs2 freeze $top", "lockstep gfs2 thaw $top"],
+    };
+    let copy = cluster.disk().with_file_name("frozen.img");
+    cluster.format_and_mount()?;
+    // No workloads that unlink: fsck.gfs2 would report the copy's unlinked inodes.
+    let mut workload = Workload::start(&cluster.nodes(), "data,mapped,locks")?;
+    for round in 0..2 {
+        workload.advance(50)?;
+        actor.run(freeze)?;
+        output(Command::new("cp").arg("--sparse=always").arg(cluster.disk()).arg(&copy))?;
+        let writer = Job::start(&other, &format!("mkdir $top/late-{round}; echo made"))?;
+        writer.ensure_blocked_before("made")?;
+        output(Command::new("cmp").arg(cluster.disk()).arg(&copy)).context("the frozen disk has changed")?;
+        // A frozen kernel node keeps its changes of the free space in its own `statfs_change` file.
+        gfs2_fsck::check(&copy, STATFS).context("the copy of the frozen disk")?;
+        actor.run(thaw)?;
+        writer.wait()?;
+    }
+    workload.advance(50)?;
+    workload.check().map(drop)
+}
