@@ -13,6 +13,7 @@ pub mod directory;
 mod geometry;
 mod header;
 pub mod log;
+pub mod lvb;
 mod malformed;
 pub mod quota;
 pub mod resource_group;

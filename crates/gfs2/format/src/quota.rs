@@ -33,6 +33,12 @@ impl QuotaId {
         }
     }
 
+    /// The ID whose record has this index in the `quota` file.
+    pub fn from_index(index: u64) -> Option<Self> {
+        let id: u32 = u32::try_from(index / 2).ok()?;
+        Some(if index.is_multiple_of(2) { Self::User(id) } else { Self::Group(id) })
+    }
+
     /// The byte offset of this ID's record in the `quota` file.
     pub const fn offset(self) -> u64 {
         self.index() * size_of::<Quota>() as u64

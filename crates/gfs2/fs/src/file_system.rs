@@ -1,18 +1,23 @@
 //! The mounted file system: its parts, the mutex around its in-core state, and withdrawing.
 
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock, PoisonError};
 use std::time::Duration;
 
 use block::Device;
 use gfs2_format::Geometry;
 use rustix::io::Errno;
+use threads::{Condvar, Mutex, MutexGuard};
 
 use crate::error::Error;
 use crate::glock::cluster::Cluster;
 use crate::inode::io_lock::InodeIoLocks;
+use crate::journal::shared_recovery::ReplayedJournals;
 use crate::journal::writer::JournalWriter;
+use crate::lock_dlm::LockDlm;
 use crate::rgrp::discard::OnlineDiscard;
+use crate::transaction::gate::WriteGate;
 use crate::transaction::state::Core;
+use crate::unlinked::UnlinkedInodes;
 
 /// How often blocked threads check whether the file system has withdrawn.
 pub(crate) const WITHDRAW_POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -20,7 +25,7 @@ pub(crate) const WITHDRAW_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A mounted GFS2 file system, shared by all threads of the mount daemon.
 ///
 /// Its methods correspond to system calls; the caller checks permissions. The caller also supplies the
-/// background threads: `run_log_writer`, periodic calls of `tick`, and on a shared mount `run_demote_worker`.
+/// background threads: `run_log_writer`, periodic calls of `tick`, and `run_delete_worker`.
 ///
 /// Invariants: each attempt at an operation runs under one mutex, and either completes or changes nothing.
 /// After corruption or a failed write, the file system withdraws: it never writes again, and every operation
@@ -32,9 +37,11 @@ pub struct FileSystem {
     pub(crate) cluster: Cluster,
     pub(crate) io_locks: InodeIoLocks,
     pub(crate) online_discard: OnlineDiscard,
+    pub(crate) replayed: ReplayedJournals,
+    pub(crate) unlinked: UnlinkedInodes,
     core: Mutex<Core>,
-    /// Signalled when a freeze ends. Used with the `core` mutex.
-    thawed: Condvar,
+    /// Used with the `core` mutex.
+    gate_changed: Condvar,
     /// The reason why the file system first withdrew. Once it is set, locking the in-core state with `core`
     /// fails.
     withdrawn: OnceLock<String>,
@@ -52,7 +59,9 @@ impl FileSystem {
             cluster: Cluster::default(),
             io_locks: InodeIoLocks::default(),
             online_discard: OnlineDiscard::default(),
-            thawed: Condvar::new(),
+            replayed: ReplayedJournals::default(),
+            unlinked: UnlinkedInodes::default(),
+            gate_changed: Condvar::new(),
             withdrawn: OnceLock::new(),
         }
     }
@@ -70,23 +79,28 @@ impl FileSystem {
         self.core.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Releases the in-core state, and blocks while the file system is frozen.
-    pub(crate) fn wait_until_thawed(&self, core: MutexGuard<'_, Core>) {
-        drop(
-            self.thawed
-                .wait_while(core, |core| core.gate.is_frozen())
-                .unwrap_or_else(PoisonError::into_inner),
-        );
+    /// Blocks until `is_ready` holds for the write gate.
+    pub(crate) fn wait_for_gate(&self, is_ready: impl Fn(&WriteGate) -> bool) -> Result<(), Error> {
+        let mut core: MutexGuard<'_, Core> = self.core()?;
+        while !is_ready(&core.gate) {
+            core = self
+                .gate_changed
+                .wait_timeout(core, WITHDRAW_POLL_INTERVAL)
+                .unwrap_or_else(PoisonError::into_inner)
+                .0;
+            self.check_not_withdrawn()?;
+        }
+        Ok(())
     }
 
-    /// Wakes the threads in `wait_until_thawed`.
-    pub(crate) fn notify_thawed(&self) {
-        self.thawed.notify_all();
+    /// Wakes the threads in `wait_for_gate`.
+    pub(crate) fn notify_gate_changed(&self) {
+        self.gate_changed.notify_all();
     }
 
     /// Returns whether this is a cluster mount, which other nodes may use at the same time.
     pub fn is_shared(&self) -> bool {
-        self.cluster.lock_module().is_some()
+        self.cluster.dlm().is_some()
     }
 
     /// The reason for the withdraw, if corruption or an I/O or lock failure has stopped the file system.
@@ -102,6 +116,10 @@ impl FileSystem {
     /// commit, and the next mount replays the journal.
     #[cold]
     pub(crate) fn withdraw(&self, why: String) -> Error {
+        if self.cluster.dlm().is_some_and(LockDlm::has_left) {
+            // An unmount has cut off a background thread.
+            return Error::Withdrawn(self.withdrawn.get().cloned().unwrap_or(why));
+        }
         if self.withdrawn.set(why.clone()).is_ok() {
             tracing::error!(why, "GFS2 withdraws; unmount it and run fsck.gfs2");
         }
@@ -110,7 +128,28 @@ impl FileSystem {
 
     /// Withdraws the file system because the lock manager failed, which invalidates all glocks.
     pub(crate) fn lock_module_failed(&self, errno: Errno) -> Error {
-        self.withdraw(format!("the cluster's lock manager failed: {errno}"))
+        self.withdraw(if errno == Errno::SHUTDOWN {
+            "this node was evicted from the cluster and has lost its locks".to_owned()
+        } else {
+            format!("the cluster's lock manager failed: {errno}")
+        })
+    }
+
+    /// Runs `work` in a new thread, and withdraws if it fails or cannot start.
+    pub(crate) fn spawn(
+        self: &Arc<Self>,
+        name: &str,
+        work: impl FnOnce(&Arc<Self>) -> Result<(), Error> + Send + 'static,
+    ) {
+        let fs: Arc<Self> = Arc::clone(self);
+        let started: std::io::Result<()> = threads::spawn_named(name, move || {
+            if let Err(why) = work(&fs) {
+                fs.withdraw(why.to_string());
+            }
+        });
+        if let Err(why) = started {
+            self.withdraw(format!("cannot start a thread: {why}"));
+        }
     }
 }
 

@@ -2,7 +2,8 @@
 //!
 //! An attempt that lacks a glock is aborted, like one that lacks a block. All glocks that the operation has
 //! requested are then acquired in the order of `LockName`, which is the same on all nodes, and held until
-//! the operation completes. That order prevents deadlocks.
+//! the operation completes. That order prevents deadlocks. The kernel's GFS2 has another order, so beside
+//! kernel nodes an operation also lets go of its glocks if it waits too long for the next.
 //!
 //! *Invariant:* a block is cached only while this node holds its glock, and modified only under an exclusive
 //! glock. The next node to get the glock finds all changes in place on disk, and nothing in this node's
@@ -19,6 +20,7 @@ mod freeze;
 pub(crate) mod holder;
 pub(crate) mod invalidate;
 mod iopen;
+mod lvb;
 pub(crate) mod name;
 mod page_cache;
 pub(crate) mod table;

@@ -12,7 +12,7 @@
 //! 1. State with private fields and no knowledge of the rest: `glock::table`, `journal::log`, `journal::writer`,
 //!    `quota::state`, `rgrp::index`, `statfs::counters` and `redo`.
 //! 2. `Transaction`: one attempt at an operation on that state. `inode`, `rgrp` and `quota` add its steps.
-//! 3. [`FileSystem`]: the code that blocks, in `operations`, `mount`, `grow`, and the rest of `glock` and
+//! 3. [`FileSystem`]: the code that blocks, in `operations`, `mount`, `grow`, `unlinked`, `lock_dlm`, and the rest of `glock` and
 //!    `journal`.
 //!
 //! # Invariants
@@ -32,6 +32,7 @@ mod glock;
 mod grow;
 mod inode;
 mod journal;
+mod lock_dlm;
 mod mount;
 mod operations;
 mod quota;
@@ -39,6 +40,7 @@ mod redo;
 mod rgrp;
 mod statfs;
 mod transaction;
+mod unlinked;
 
 pub use gfs2_format::dinode::{FileType, Flags, Timestamp};
 pub use gfs2_format::quota::QuotaId;
@@ -47,7 +49,7 @@ pub use gfs2_format::xattr::Namespace;
 
 pub use error::{Corruption, Error};
 pub use file_system::FileSystem;
-pub use glock::cluster::{CacheInvalidator, LockModule};
+pub use glock::cluster::CacheInvalidator;
 pub use glock::invalidate::ReplyGuard;
 pub use glock::name::{LockKind, LockMode, LockName};
 pub use grow::rgrps::GrowthPlan;
@@ -56,6 +58,7 @@ pub use inode::directory::listing::DirectoryEntry;
 pub use inode::file::Seek;
 pub use inode::namespace::RenameMode;
 pub use inode::xattr::SetXattrMode;
+pub use lock_dlm::{DlmConnection, JoinError, LockDlm};
 pub use mount::error::OpenError;
 pub use mount::options::Options;
 pub use mount::superblock::{check_sector_size, lock_table};

@@ -3,6 +3,7 @@
 pub(crate) mod error;
 mod open;
 pub(crate) mod options;
-mod quiesce;
+pub(crate) mod quiesce;
+mod shared;
 pub(crate) mod superblock;
 pub(crate) mod system_files;

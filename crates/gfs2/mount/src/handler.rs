@@ -18,15 +18,15 @@ use fuse::abi::{
     READ_LOCKOWNER, RELEASE_FLOCK_UNLOCK, ROOT_ID, ReadIn, SetattrIn, StatfsOut,
 };
 use fuse::{Answer, Call, Device, Errno, MountFlags, Notifier, Operation, Request};
-use gfs2_fs::{Attributes, Error, FileSystem, FileType, Timestamp, for_request, ignoring_quota_limits};
+use gfs2_fs::{
+    Attributes, Error, FileSystem, FileType, LockDlm, Timestamp, for_request, ignoring_quota_limits,
+};
 use rustc_hash::FxHashSet;
 use supervisor::mount::Traffic;
 
 use crate::attributes::{CACHE_TIMEOUT, attr, decode_device};
-use crate::dlm::DlmClient;
 use crate::kernel_cache::KernelCache;
 use crate::low_space::LowSpace;
-use crate::unlinked::UnlinkedInodes;
 use crate::{attributes, caller, privileges};
 
 type Outcome = Result<Answer, Errno>;
@@ -36,8 +36,7 @@ type Outcome = Result<Answer, Errno>;
 /// On a shared mount, a request's glocks are held until its reply is sent. On a single-node mount, a request
 /// that is resent after a worker restart is not executed twice.
 pub struct Handler {
-    pub fs: FileSystem,
-    pub unlinked: UnlinkedInodes,
+    pub fs: Arc<FileSystem>,
     pub low_space: LowSpace,
     pub traffic: Traffic,
     notifier: Notifier<Arc<Device>>,
@@ -49,7 +48,7 @@ pub struct Handler {
     /// have answered. If the kernel resends one, it must not be executed again.
     completed: FxHashSet<u64>,
     /// The connection to the lock manager, on a shared mount.
-    pub dlm: Option<Arc<DlmClient>>,
+    pub dlm: Option<Arc<LockDlm>>,
     /// Other nodes may have the file system mounted.
     is_shared: bool,
     /// The kernel may cache directory entries, because they never go stale or can be expired.
@@ -72,13 +71,12 @@ impl Handler {
     /// arranges for the kernel's caches to be invalidated. `completed` lists the requests that a previous
     /// daemon process executed, which must not be executed again if the kernel resends them.
     pub fn new(
-        fs: FileSystem,
-        unlinked: UnlinkedInodes,
+        fs: Arc<FileSystem>,
         low_space: LowSpace,
         notifier: Notifier<Arc<Device>>,
         flags: MountFlags,
         completed: FxHashSet<u64>,
-        dlm: Option<Arc<DlmClient>>,
+        dlm: Option<Arc<LockDlm>>,
     ) -> Result<Self, Error> {
         let (root, statistics) = (fs.root()?, fs.statfs()?);
         let flags = AtomicU32::new(flags.bits());
@@ -90,7 +88,6 @@ impl Handler {
         }
         Ok(Self {
             fs,
-            unlinked,
             low_space,
             traffic: Traffic::default(),
             notifier,
@@ -232,11 +229,11 @@ impl Handler {
         match request.operation {
             Operation::Lookup(name) => self.lookup(ino, name),
             Operation::Forget(times) => {
-                self.forget(ino, times);
+                self.fs.forget(ino, times);
                 Ok(Answer::Done)
             }
             Operation::BatchForget(all) => {
-                all.iter().for_each(|one| self.forget(self.ino(one.nodeid), one.nlookup));
+                all.iter().for_each(|one| self.fs.forget(self.ino(one.nodeid), one.nlookup));
                 Ok(Answer::Done)
             }
             Operation::Getattr(_) => self.attributes(&self.fs.attributes(ino).map_err(errno_of)?),
@@ -313,7 +310,7 @@ impl Handler {
             Operation::Destroy => {
                 // The kernel releases the device only after this reply, so end any freeze first.
                 let _ = self.fs.thaw();
-                self.unlinked.shut_down();
+                self.fs.stop_delete_worker();
                 self.fs.close().map(|()| Answer::Done).map_err(errno_of)
             }
             Operation::Statfs => self.statfs(),

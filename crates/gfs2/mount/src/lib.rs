@@ -20,7 +20,6 @@ mod privileges;
 mod remount;
 mod report;
 mod start;
-mod unlinked;
 mod worker;
 
 pub use options::command_line;

@@ -109,7 +109,7 @@ impl Controller<'_> {
         let is_read_only = wanted.options.read_only;
         if is_read_only {
             // The kernel has verified that no unlinked inode is open.
-            handler.unlinked.delete_all(&handler.fs);
+            handler.fs.delete_all_unlinked();
         }
         handler.fs.set_read_only(is_read_only)?;
         handler.fs.set_quota_mode(wanted.options.quota)?;

@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex};
 
 use block::{Device, FileDevice};
 use fuse::abi::InitFlags;
-use gfs2_fs::{FileSystem, LockModule, OpenError, RedoLog};
+use gfs2_fs::{FileSystem, LockDlm, OpenError, RedoLog};
 use nbd::NbdDisk;
 use rustc_hash::FxHashSet;
 use signal_hook::consts::{SIGINT, SIGTERM};
@@ -29,13 +29,11 @@ use self::error::{WorkerError, supervisor_failed, system};
 use self::session::mount;
 use crate::admin::ControlSocket;
 use crate::dlm;
-use crate::dlm::{DlmClient, LeasedDevice};
 use crate::handler::Handler;
 use crate::low_space::LowSpace;
 use crate::options::MountRequest;
 use crate::remount::{Controller, REMOUNTED_OPTIONS};
 use crate::start::{DRBD_SOCKET_VARIABLE, NOT_RESTARTABLE};
-use crate::unlinked::UnlinkedInodes;
 
 /// The name under which the supervisor keeps the FUSE session for the next worker. The following constants
 /// name the redo log and the control socket.
@@ -145,7 +143,7 @@ fn serve(request: &MountRequest, caller: &str) -> Result<(), WorkerError> {
         gfs2_fs::check_sector_size(&device, topology.logical_sector_bytes)?;
     }
     if let Some(table) = table.filter(|_| request.options.is_nolock) {
-        let excluded = DlmClient::exclude_others(&table);
+        let excluded = dlm::exclude_others(&table);
         // A restarted worker must keep serving its mount, even if another node has mounted meanwhile.
         if session.is_none() {
             excluded?;
@@ -163,15 +161,12 @@ fn serve(request: &MountRequest, caller: &str) -> Result<(), WorkerError> {
     let (fs, completed, dlm) = match &shared {
         Some(table) => {
             let report_wait: &dyn Fn(&str) = &|until| notify_helper(&format!("{WAITING_PREFIX}{until}"));
-            let (dlm, dlm_events) = DlmClient::join(table, request.waits_for_quorum.then_some(report_wait))?;
-            let locks = Arc::clone(&dlm) as Arc<dyn LockModule>;
-            let device = Box::new(LeasedDevice { device, dlm: Arc::clone(&dlm) });
-            let fs = dlm::as_recovery_thread(|| FileSystem::open_shared(device, &options, locks))?;
-            (fs, FxHashSet::default(), Some((dlm, dlm_events)))
+            let dlm: Arc<LockDlm> = dlm::join(table, request.waits_for_quorum.then_some(report_wait))?;
+            (FileSystem::open_shared(device, &options, Arc::clone(&dlm))?, FxHashSet::default(), Some(dlm))
         }
         None => {
             let (fs, completed) = FileSystem::open_with_redo(device, &options, redo)?;
-            (fs, completed, None)
+            (Arc::new(fs), completed, None)
         }
     };
     let block_bytes = fs.statfs()?.block_bytes;
@@ -191,16 +186,13 @@ fn serve(request: &MountRequest, caller: &str) -> Result<(), WorkerError> {
     }
     tracing::info!(directory = %request.directory.display(), "mounted");
 
-    let (unlinked, unlinked_tasks) = UnlinkedInodes::new();
     let notifier = server.notifier();
     let (low_space, deferred_getattrs) =
         LowSpace::new(notifier.clone(), server.negotiated().flags.contains(InitFlags::WRITEBACK_CACHE));
     low_space.set_enforces_quotas(request.options.quota.is_enforced());
     let signals = Signals::new([SIGTERM, SIGINT]).map_err(system("cannot install signal handlers"))?;
     let no_signals = signals.handle();
-    let (dlm, dlm_events) = dlm.unzip();
-    let handler =
-        Handler::new(fs, unlinked, low_space, notifier.clone(), request.flags, completed, dlm.clone())?;
+    let handler = Handler::new(fs, low_space, notifier.clone(), request.flags, completed, dlm)?;
     let handler = Arc::new(handler);
     let registration = crate::report::serve(&handler, &request, shared);
     notify_helper(READY);
@@ -213,21 +205,9 @@ fn serve(request: &MountRequest, caller: &str) -> Result<(), WorkerError> {
         scope.spawn(move || {
             // If the kernel does not answer, assume that the inode is open, and delete it on unmount.
             let is_known = |ino| notifier.is_known(handler.node_id(ino)).unwrap_or(true);
-            handler.unlinked.run_delete_worker(&handler.fs, &unlinked_tasks, is_known);
+            handler.fs.run_delete_worker(is_known);
         });
         scope.spawn(move || handler.answer_deferred_getattrs(&deferred_getattrs));
-        if let (Some(dlm), Some(dlm_events)) = (&dlm, dlm_events) {
-            scope.spawn(move || dlm.serve(&handler.fs, &handler.unlinked, &dlm_events));
-            scope.spawn(move || {
-                // Demotions must continue during recovery, because the recovering node may be waiting for
-                // them.
-                if dlm::as_recovery_thread(|| handler.fs.run_demote_worker()).is_err() {
-                    // The file system has withdrawn. Leave uncleanly, so that the other nodes recover its
-                    // journal.
-                    dlm.leave(false);
-                }
-            });
-        }
         // The log writer ends when the file system closes. Its errors are logged where they occur.
         scope.spawn(move || drop(handler.fs.run_log_writer()));
         let request = &request;
@@ -244,12 +224,9 @@ fn serve(request: &MountRequest, caller: &str) -> Result<(), WorkerError> {
             admin.stopper().stop();
         }
         handler.low_space.shut_down();
-        handler.unlinked.shut_down();
+        handler.fs.stop_delete_worker();
         // Closing also ends the background threads, so do it even if serving failed.
         let closed = handler.fs.close();
-        if let Some(dlm) = &dlm {
-            dlm.leave(closed.is_ok());
-        }
         served.and(closed.map_err(WorkerError::from))
     })
 }

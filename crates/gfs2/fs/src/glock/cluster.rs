@@ -1,42 +1,11 @@
 //! The connections of a shared mount: to the lock manager, and to the kernel's caches.
 
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock, PoisonError};
 use std::time::Duration;
 
-use rustix::io::Errno;
+use threads::{Condvar, MutexGuard};
 
-use super::name::{LockMode, LockName};
-
-/// The file system's interface to the cluster lock manager, like the kernel's `lm_lockops`.
-pub trait LockModule: Send + Sync {
-    /// The journal ID assigned to this node, which is unique among the mounted nodes.
-    fn journal_id(&self) -> u32;
-
-    /// Acquires or converts the lock `name` to `mode`, or releases it if `mode` is `None`. The previous mode
-    /// is given up first only if the new one cannot be granted immediately.
-    ///
-    /// Returns false, with the previous mode unchanged, if a node failed in the meantime, or if `waits` is
-    /// false and another node holds a conflicting mode.
-    ///
-    /// # Errors
-    /// ESHUTDOWN if this node was evicted from the cluster, which invalidates all its locks.
-    fn set_mode(&self, name: LockName, mode: Option<LockMode>, waits: bool) -> Result<bool, Errno>;
-
-    /// Returns whether the journals of all failed nodes are recovered. Until then, only the recovery thread
-    /// is granted locks.
-    fn is_recovered(&self) -> bool;
-
-    /// Blocks until the journals of all failed nodes have been recovered.
-    fn wait_for_recovery(&self);
-
-    /// Requests a lock that this node does not hold in exclusive mode, without waiting.
-    /// [`crate::FileSystem::lock_granted`] is called once the other nodes have released it, which may take
-    /// arbitrarily long.
-    ///
-    /// # Errors
-    /// ESHUTDOWN if this node was evicted from the cluster.
-    fn lock_async(&self, name: LockName) -> Result<(), Errno>;
-}
+use crate::lock_dlm::LockDlm;
 
 /// Callbacks through which the file system invalidates the kernel's caches before it releases a glock.
 pub trait CacheInvalidator: Send + Sync {
@@ -56,30 +25,29 @@ pub trait CacheInvalidator: Send + Sync {
 /// The state of a cluster mount that lives outside the mutex of the in-core state. The default value is that
 /// of a single-node mount.
 ///
-/// Invariant: the lock module is fixed before the mount serves requests, and the invalidator is set only once.
+/// Invariant: the invalidator is set only once.
 #[derive(Default)]
 pub(crate) struct Cluster {
-    lock_module: Option<Arc<dyn LockModule>>,
+    dlm: Option<Arc<LockDlm>>,
+    is_spectator: bool,
     invalidator: OnceLock<Box<dyn CacheInvalidator>>,
     /// Signalled when the state of a glock changes. Used with the mutex of the in-core state.
     glocks_changed: Condvar,
-    recovery: Mutex<()>,
 }
 
 impl Cluster {
-    pub fn new(lock_module: Arc<dyn LockModule>) -> Self {
-        Self { lock_module: Some(lock_module), ..Self::default() }
+    pub fn new(dlm: Arc<LockDlm>, is_spectator: bool) -> Self {
+        Self { dlm: Some(dlm), is_spectator, ..Self::default() }
     }
 
-    /// The cluster lock manager, or `None` on a single-node mount.
-    pub fn lock_module(&self) -> Option<&dyn LockModule> {
-        self.lock_module.as_deref()
+    /// Whether this node must not write, not even to replay a journal.
+    pub fn is_spectator(&self) -> bool {
+        self.is_spectator
     }
 
-    /// Serializes journal recovery. Cluster locks cannot do that, because they belong to the node and not to a
-    /// thread.
-    pub fn lock_recovery(&self) -> MutexGuard<'_, ()> {
-        self.recovery.lock().unwrap_or_else(PoisonError::into_inner)
+    /// The lockspace, or `None` on a single-node mount.
+    pub fn dlm(&self) -> Option<&LockDlm> {
+        self.dlm.as_deref()
     }
 
     pub(super) fn set_invalidator(&self, invalidator: Box<dyn CacheInvalidator>) {

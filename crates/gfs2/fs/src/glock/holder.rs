@@ -1,18 +1,22 @@
 //! Acquires glocks, and tracks the holders that keep them from being demoted.
 
-use std::sync::MutexGuard;
 use std::time::Duration;
 
 use rustix::io::Errno;
+use threads::{Instant, MutexGuard};
 
-use super::cluster::LockModule;
 use super::name::{LockKind, LockMode, LockName, RequiredGlocks};
 use super::table::GlockTable;
 use super::table::acquire::{Acquire, Exclusive};
 use super::thread::{add_thread_holder, is_held_by_thread, remove_thread_holder};
 use crate::error::Error;
 use crate::file_system::{FileSystem, WITHDRAW_POLL_INTERVAL};
+use crate::lock_dlm::LockDlm;
+use crate::lock_dlm::locks::PendingLock;
 use crate::transaction::state::Core;
+
+/// Beside kernel nodes, how long an operation at first waits for a glock while it holds others.
+const FIRST_HOLD_AND_WAIT: Duration = Duration::from_millis(50);
 
 /// The delay before retrying the lookup of an inode that another node is deleting.
 const IOPEN_RETRY_DELAY: Duration = Duration::from_millis(1);
@@ -43,14 +47,49 @@ impl Drop for GlockHolders<'_> {
 }
 
 impl<'a> GlockHolders<'a> {
-    pub(super) fn empty(fs: &'a FileSystem) -> Self {
+    fn empty(fs: &'a FileSystem) -> Self {
         Self { fs, names: Vec::new() }
     }
 
     /// Takes ownership of a holder that the caller has already counted in the glock.
-    pub(super) fn add(&mut self, name: LockName) {
+    fn add(&mut self, name: LockName) {
         add_thread_holder(name);
         self.names.push(name);
+    }
+}
+
+/// The glocks that an operation has acquired so far, while it waits for more.
+///
+/// The kernel's GFS2 locks a directory before its entries, whatever their addresses, so a kernel node may hold
+/// the next glock and wait for one of these. They are therefore dropped after a timeout, and acquired again
+/// later. The timeout doubles each time, so that an operation also completes if all handovers are slow.
+struct Acquisition<'a> {
+    holders: GlockHolders<'a>,
+    /// `None` if all nodes acquire glocks in the same order.
+    timeout: Option<Duration>,
+    /// When the wait for the current glock began.
+    since: Instant,
+    /// The thread recovers journals, and may use glocks that are blocked for all others (`LM_FLAG_NOEXP`).
+    ignores_block: bool,
+}
+
+impl<'a> Acquisition<'a> {
+    fn new(fs: &'a FileSystem, dlm: &LockDlm) -> Self {
+        let timeout: Option<Duration> = dlm.has_kernel_peers().then_some(FIRST_HOLD_AND_WAIT);
+        Self { holders: GlockHolders::empty(fs), timeout, since: Instant::now(), ignores_block: false }
+    }
+
+    /// How much longer the thread may wait before it must call `back_off`.
+    fn time_left(&self) -> Option<Duration> {
+        let timeout: Duration = self.timeout.filter(|_| !self.holders.names.is_empty())?;
+        Some(timeout.saturating_sub(self.since.elapsed()))
+    }
+
+    fn back_off(&mut self) {
+        if self.time_left().is_some() {
+            self.holders = GlockHolders::empty(self.holders.fs);
+            self.timeout = self.timeout.map(|timeout| timeout.saturating_mul(2));
+        }
     }
 }
 
@@ -72,48 +111,74 @@ impl Drop for RecoveryHolder<'_> {
 }
 
 impl FileSystem {
+    /// Applies a transition to the glock table of a shared mount.
+    pub(super) fn with_glocks<T>(&self, transition: impl FnOnce(&mut GlockTable) -> T) -> Result<T, Error> {
+        Ok(transition(glock_table(&mut *self.core()?)))
+    }
+
     /// Acquires a glock exclusively and excludes all other local threads from it, even though it is cached.
     /// Only for journal recovery, during which other threads must not read the blocks that it protects.
-    pub(crate) fn acquire_for_recovery(&self, name: LockName) -> Result<RecoveryHolder<'_>, Error> {
-        let holder = || Ok(RecoveryHolder { fs: self, name });
-        let Some(locks) = self.cluster.lock_module() else { return holder() };
-        let mut core: MutexGuard<'_, Core> = self.core()?;
+    ///
+    /// Without kernel peers the caller holds the mount lock, and replays all journals afterwards, so it gets the
+    /// glock although glocks are blocked.
+    pub(crate) fn acquire_for_recovery(
+        &self,
+        dlm: &LockDlm,
+        name: LockName,
+    ) -> Result<RecoveryHolder<'_>, Error> {
+        let failed = |errno: Errno| self.lock_module_failed(errno);
         loop {
-            self.check_not_withdrawn()?;
-            // The file system is being unmounted.
-            let Some(glocks) = core.glocks.as_mut() else { return holder() };
-            let before: Option<LockMode> = match glocks.try_reserve(name) {
-                Exclusive::Held => return holder(),
+            if dlm.has_kernel_peers() {
+                dlm.wait_for_recovery().map_err(failed)?;
+            }
+            let mut core: MutexGuard<'_, Core> = self.core()?;
+            let before: Option<LockMode> = match glock_table(&mut core).try_reserve(name) {
+                Exclusive::Held => return Ok(RecoveryHolder { fs: self, name }),
                 Exclusive::Busy => {
-                    core = self.wait_for_glock_change(core);
+                    self.wait_for_glock_change(core, None);
                     continue;
                 }
                 Exclusive::Request(before) => before,
             };
             drop(core);
-            let granted: Option<LockMode> = self
-                .promote(locks, name, LockMode::Exclusive, before)
-                .map_err(|errno| self.lock_module_failed(errno))?;
-            core = self.core()?;
-            if core.glocks.as_mut().is_none_or(|glocks| glocks.finish_reserve(name, granted)) {
-                return holder();
+            let mut acquisition: Acquisition<'_> =
+                Acquisition { ignores_block: !dlm.has_kernel_peers(), ..Acquisition::new(self, dlm) };
+            let granted: Option<LockMode> =
+                self.promote(dlm, name, LockMode::Exclusive, before, &mut acquisition).map_err(failed)?;
+            if self.with_glocks(|glocks| glocks.finish_reserve(name, granted))? {
+                return Ok(RecoveryHolder { fs: self, name });
             }
+            self.cluster.notify();
         }
     }
 
     /// Acquires the required glocks in lock order and holds them until the result is dropped. Does nothing
     /// unless the mount is shared.
     pub(crate) fn acquire_glocks(&self, required: &RequiredGlocks) -> Result<GlockHolders<'_>, Error> {
-        let mut holders = GlockHolders::empty(self);
-        if self.is_shared() {
-            self.release_reply_glocks();
+        let Some(dlm) = self.cluster.dlm() else { return Ok(GlockHolders::empty(self)) };
+        self.release_reply_glocks();
+        let mut acquisition: Acquisition<'_> = Acquisition::new(self, dlm);
+        // The glock that was granted after the latest back-off. It is kept while the others are acquired again.
+        let mut kept: Option<LockName> = None;
+        'again: loop {
             for (name, mode) in required {
-                if self.acquire(*name, *mode)? {
-                    holders.add(*name);
+                if kept == Some(*name) {
+                    continue;
+                }
+                let held: usize = acquisition.holders.names.len();
+                acquisition.since = Instant::now();
+                let is_held: bool = self.acquire(dlm, *name, *mode, &mut acquisition)?;
+                let has_backed_off: bool = acquisition.holders.names.len() < held;
+                if is_held {
+                    acquisition.holders.add(*name);
+                }
+                if has_backed_off {
+                    kept = Some(*name);
+                    continue 'again;
                 }
             }
+            return Ok(acquisition.holders);
         }
-        Ok(holders)
     }
 
     /// Acquires the glock of inode `ino` and holds it until the result is dropped.
@@ -121,48 +186,55 @@ impl FileSystem {
         self.acquire_glocks(&RequiredGlocks::from([(LockName::inode(ino), mode)]))
     }
 
+    /// Acquires the glock of one of this node's own system files exclusively, and keeps it until unmount.
+    pub(crate) fn pin_inode_glock(&self, ino: u64) -> Result<(), Error> {
+        let _holders: GlockHolders<'_> = self.acquire_inode_glock(ino, LockMode::Exclusive)?;
+        self.with_glocks(|glocks| glocks.pin(LockName::inode(ino)))
+    }
+
     /// Acquires one glock and adds a holder to it. Returns false for the iopen glock of an inode that another
     /// node is deleting; the retried operation then finds that the name is gone.
-    fn acquire(&self, name: LockName, mode: LockMode) -> Result<bool, Error> {
-        let locks: &dyn LockModule = self.cluster.lock_module().expect("the mount is shared");
+    fn acquire(
+        &self,
+        dlm: &LockDlm,
+        name: LockName,
+        mode: LockMode,
+        acquisition: &mut Acquisition<'_>,
+    ) -> Result<bool, Error> {
+        let failed = |errno: Errno| self.lock_module_failed(errno);
         let is_own: bool = is_held_by_thread(name);
-        let mut core: MutexGuard<'_, Core> = self.core()?;
         loop {
-            self.check_not_withdrawn()?;
-            let Some(glocks) = core.glocks.as_mut() else { return Ok(true) };
-            match glocks.try_hold(name, mode, is_own) {
+            if acquisition.time_left() == Some(Duration::ZERO) {
+                acquisition.back_off();
+            }
+            let mut core: MutexGuard<'_, Core> = self.core()?;
+            match glock_table(&mut core).try_hold(name, mode, is_own) {
                 Acquire::Held => return Ok(true),
-                Acquire::BeingDeleted => {
-                    drop(core);
-                    std::thread::sleep(IOPEN_RETRY_DELAY);
-                    return Ok(false);
-                }
-                Acquire::Wait => {
-                    core = self.wait_for_glock_change(core);
+                Acquire::Wait if !dlm.has_left() => {
+                    self.wait_for_glock_change(core, acquisition.time_left());
                     continue;
                 }
+                Acquire::Wait => return Err(failed(Errno::SHUTDOWN)),
                 Acquire::Promote => {}
             }
-            if !locks.is_recovered() {
+            if !dlm.is_recovered() {
                 // Wait without marking the glock as changing, because recovery may need it.
                 drop(core);
-                locks.wait_for_recovery();
-                core = self.core()?;
+                acquisition.back_off();
+                dlm.wait_for_recovery().map_err(failed)?;
                 continue;
             }
-            let before: Option<LockMode> = glocks.begin_promote(name);
+            let before: Option<LockMode> = glock_table(&mut core).begin_promote(name);
             drop(core);
-            let changed: Result<Option<LockMode>, Errno> = if name.kind == LockKind::Iopen {
-                locks
-                    .set_mode(name, Some(mode), false)
-                    .map(|is_done| if is_done { Some(mode) } else { before })
+            let granted: Option<LockMode> = if name.kind == LockKind::Iopen {
+                dlm.try_lock(name, mode).map(|is_granted| if is_granted { Some(mode) } else { before })
             } else {
-                self.promote(locks, name, mode, before)
-            };
-            let granted: Option<LockMode> = changed.map_err(|errno| self.lock_module_failed(errno))?;
+                self.promote(dlm, name, mode, before, acquisition)
+            }
+            .map_err(failed)?;
             core = self.core()?;
-            let glocks: &mut GlockTable = core.glocks.as_mut().expect("the glock table exists until unmount");
-            glocks.finish_promote(name, mode, granted);
+            let glocks: &mut GlockTable = glock_table(&mut core);
+            glocks.finish_promote(name, mode, granted, Instant::now());
             if glocks.has_waiters() {
                 self.cluster.notify();
             }
@@ -170,20 +242,21 @@ impl FileSystem {
                 return Ok(true);
             }
             if name.kind == LockKind::Iopen {
+                drop(core);
+                threads::sleep(IOPEN_RETRY_DELAY);
                 return Ok(false);
             }
             if granted.is_some() {
-                core = self.wait_for_glock_change(core);
+                self.wait_for_glock_change(core, acquisition.time_left());
             }
         }
     }
 
-    /// Registers the thread as a waiter and blocks until a glock may have changed.
-    fn wait_for_glock_change<'a>(&'a self, mut core: MutexGuard<'a, Core>) -> MutexGuard<'a, Core> {
-        core.glocks.iter_mut().for_each(GlockTable::add_waiter);
-        core = self.cluster.wait(core, WITHDRAW_POLL_INTERVAL);
-        core.glocks.iter_mut().for_each(GlockTable::remove_waiter);
-        core
+    /// Registers the thread as a waiter and blocks until a glock may have changed, or for `timeout`.
+    fn wait_for_glock_change(&self, mut core: MutexGuard<'_, Core>, timeout: Option<Duration>) {
+        glock_table(&mut core).add_waiter();
+        core = self.cluster.wait(core, timeout.unwrap_or(Duration::MAX).min(WITHDRAW_POLL_INTERVAL));
+        glock_table(&mut core).remove_waiter();
     }
 
     /// Asks the lock manager to raise the glock from the mode `before` to `mode`, and returns the mode held
@@ -191,30 +264,44 @@ impl FileSystem {
     /// node failed meanwhile.
     fn promote(
         &self,
-        locks: &dyn LockModule,
+        dlm: &LockDlm,
         name: LockName,
         mode: LockMode,
         before: Option<LockMode>,
+        acquisition: &mut Acquisition<'_>,
     ) -> Result<Option<LockMode>, Errno> {
         if before.is_some() {
             // Only try the conversion: two nodes that both wait to convert from shared to exclusive would
-            // deadlock.
-            if locks.set_mode(name, Some(mode), false)? {
+            // deadlock. It is safe during recovery, because no failed node held the glock exclusively.
+            if dlm.try_lock(name, mode)? {
                 return Ok(Some(mode));
             }
             if self.defer_to_demote_worker(name, mode) {
                 return Ok(before);
             }
             self.invalidate_glock(name);
-            locks.set_mode(name, None, true)?;
+            dlm.unlock(name)?;
         }
-        Ok(locks.set_mode(name, Some(mode), true)?.then_some(mode))
+        let pending: PendingLock<'_> = dlm.enqueue(name, mode)?;
+        if acquisition.time_left().is_some_and(|timeout| !pending.completes_within(timeout)) {
+            acquisition.back_off();
+        }
+        pending.wait()?;
+        if acquisition.ignores_block || dlm.is_recovered() {
+            return Ok(Some(mode));
+        }
+        // A failed node may have held the glock, and recovery may need it.
+        dlm.unlock(name).map(|()| None)
     }
 
     /// If the kernel has pages under the glock, queues its release for the demote worker and returns true. A
     /// thread that serves a request must not invalidate pages, because the kernel may be waiting for that
     /// request.
     fn defer_to_demote_worker(&self, name: LockName, mode: LockMode) -> bool {
-        self.core_unchecked().glocks.as_mut().is_some_and(|glocks| glocks.request_demote_if_paged(name, mode))
+        glock_table(&mut self.core_unchecked()).request_demote_if_paged(name, mode)
     }
+}
+
+fn glock_table(core: &mut Core) -> &mut GlockTable {
+    core.glocks.as_mut().expect("the mount is shared")
 }

@@ -1,12 +1,15 @@
 //! Keeps the kernel's attribute and dentry caches coherent across nodes.
 
 use std::cell::RefCell;
-use std::sync::MutexGuard;
 
 use gfs2_format::dinode::Dinode;
+use gfs2_format::quota::QuotaId;
+use threads::{MutexGuard, thread_local};
 
 use super::cluster::CacheInvalidator;
 use super::name::{LockKind, LockName};
+use super::table::GlockTable;
+use crate::error::Error;
 use crate::file_system::FileSystem;
 use crate::transaction::state::Core;
 
@@ -22,6 +25,8 @@ struct ReplyGlocks {
     /// No other node is waiting for any glock that the operation used, so the kernel may cache the FUSE
     /// reply.
     is_cacheable: bool,
+    /// The quotas to sync after the reply. A sync may wait for other glocks, which would release `names`.
+    quotas_to_sync: Vec<QuotaId>,
 }
 
 /// Holds the glocks of this thread's last operation until dropped, so that no other node changes the result
@@ -32,7 +37,11 @@ impl Drop for ReplyGuard<'_> {
     fn drop(&mut self) {
         if self.0.is_shared() {
             self.0.release_reply_glocks();
-            REPLY_GLOCKS.take();
+            let quotas_to_sync: Vec<QuotaId> = REPLY_GLOCKS.take().unwrap_or_default().quotas_to_sync;
+            if !std::thread::panicking() {
+                // The periodic sync repeats one that fails.
+                let _ = self.0.sync_quotas_of(&quotas_to_sync);
+            }
         }
     }
 }
@@ -75,13 +84,22 @@ impl FileSystem {
         }
     }
 
+    /// Syncs the usage of `ids` to the `quota` file: after this thread's reply if one is due, or else at once.
+    pub(crate) fn sync_quotas_after_reply(&self, mut ids: Vec<QuotaId>) -> Result<(), Error> {
+        REPLY_GLOCKS.with_borrow_mut(|reply| {
+            reply.iter_mut().for_each(|reply| reply.quotas_to_sync.append(&mut ids))
+        });
+        self.sync_quotas_of(&ids)
+    }
+
     /// Releases the glocks held for this thread's reply. Must precede any wait for other glocks, to preserve
     /// the lock order.
     pub(crate) fn release_reply_glocks(&self) {
-        let names = REPLY_GLOCKS
-            .with_borrow_mut(|reply| reply.as_mut().map(std::mem::take))
-            .unwrap_or_default()
-            .names;
+        let names: Vec<LockName> = REPLY_GLOCKS.with_borrow_mut(|reply| {
+            let Some(reply) = reply else { return Vec::new() };
+            reply.is_cacheable = false;
+            std::mem::take(&mut reply.names)
+        });
         if names.is_empty() {
             return;
         }
@@ -97,7 +115,7 @@ impl FileSystem {
     }
 
     /// Counts a kernel lookup of an inode that this thread's last operation returned. No node deletes the
-    /// inode until `dec_lookup_count` has balanced all lookups.
+    /// inode until `forget` has balanced all lookups.
     pub fn inc_lookup_count(&self, ino: u64) {
         if !self.is_shared() {
             return;
@@ -107,20 +125,21 @@ impl FileSystem {
         }
     }
 
-    /// Handles a FUSE FORGET of `times` lookups. Returns true if none remain and another node was waiting to
-    /// delete the inode. That node may have failed since, so the caller should try to delete the inode.
-    pub fn dec_lookup_count(&self, ino: u64, times: u64) -> bool {
-        if !self.is_shared() {
-            return false;
-        }
-        let mut core: MutexGuard<'_, Core> = self.core_unchecked();
-        let Some(glocks) = core.glocks.as_mut() else { return false };
-        let (has_waiters, is_wanted): (bool, bool) = glocks.remove_lookups(ino, times);
-        drop(core);
-        if has_waiters {
+    pub(crate) fn dec_lookup_count(&self, ino: u64, times: u64) {
+        if self.is_shared()
+            && self.core_unchecked().glocks.as_mut().is_some_and(|glocks| glocks.remove_lookups(ino, times))
+        {
             self.cluster.notify();
         }
-        is_wanted
+    }
+
+    /// Drops all lookups on unmount, when the kernel sends no FORGET. Returns the inodes that other nodes have
+    /// left this one to delete.
+    pub(crate) fn clear_lookup_counts(&self) -> Vec<u64> {
+        let left: Option<Vec<u64>> =
+            self.core_unchecked().glocks.as_mut().map(GlockTable::remove_all_lookups);
+        self.cluster.notify();
+        left.unwrap_or_default()
     }
 
     /// Drops everything cached under a glock, here and in the kernel, before the glock is released. It must

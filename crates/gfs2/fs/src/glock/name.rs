@@ -8,7 +8,7 @@ use gfs2_format::quota::QuotaId;
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 #[repr(u8)]
 pub enum LockKind {
-    /// A lock on the whole file system. Number 0 is the mount lock, 1 the live lock, and 2 the freeze lock.
+    /// A lock on the whole file system. The constants of [`LockName`] list the numbers.
     NonDisk = 1,
     /// Protects an inode and all its blocks. The number is the dinode's address.
     Inode = 2,
@@ -35,12 +35,19 @@ pub struct LockName {
 }
 
 impl LockName {
+    /// `GFS2_MOUNT_LOCK`: without kernel peers, held exclusively by the node that examines unused journals.
     pub(crate) const MOUNT: Self = Self { kind: LockKind::NonDisk, number: 0 };
     /// `GFS2_LIVE_LOCK`: held shared by every `lock_dlm` mount, and exclusively by a `lock_nolock` mount.
     pub const LIVE: Self = Self { kind: LockKind::NonDisk, number: 1 };
     /// `GFS2_FREEZE_LOCK`: held shared by every node that may write, and exclusively by the node that froze
     /// the file system.
     pub(crate) const FREEZE: Self = Self { kind: LockKind::NonDisk, number: 2 };
+    /// `GFS2_RENAME_LOCK`: held exclusively while a directory moves to another parent.
+    pub(crate) const RENAME: Self = Self { kind: LockKind::NonDisk, number: 3 };
+    /// `GFS2_CONTROL_LOCK`: its value block lists the journals that need recovery.
+    pub(crate) const CONTROL: Self = Self { kind: LockKind::NonDisk, number: 4 };
+    /// `GFS2_MOUNTED_LOCK`: held shared by every node that takes part in journal recovery.
+    pub(crate) const MOUNTED: Self = Self { kind: LockKind::NonDisk, number: 5 };
 
     pub(crate) fn inode(number: u64) -> Self {
         Self { kind: LockKind::Inode, number }

@@ -5,8 +5,9 @@
 //! back as write requests, and reads in progress must finish. So pages are invalidated before the glock is
 //! closed to new holders.
 
-use std::sync::MutexGuard;
 use std::time::Duration;
+
+use threads::MutexGuard;
 
 use super::name::{LockMode, LockName};
 use crate::error::Error;

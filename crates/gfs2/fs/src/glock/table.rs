@@ -2,7 +2,7 @@
 //!
 //! Each transition runs under the mutex of the in-core state. If it needs the lock manager, it marks the glock
 //! as changing and tells the caller what to request. The caller does that outside the mutex, and then reports
-//! the result.
+//! the result. The time is an argument.
 
 pub(super) mod acquire;
 pub(super) mod demote;
@@ -10,9 +10,10 @@ mod kernel;
 
 use std::cell::Cell;
 use std::collections::VecDeque;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rustc_hash::FxHashMap;
+use threads::Instant;
 
 use super::name::{LockMode, LockName};
 use super::thread::is_held_by_thread;
@@ -49,14 +50,16 @@ enum PageCacheState {
 #[derive(Debug, Default)]
 struct Glock {
     mode: Option<LockMode>,
-    /// Number of references that prevent a demotion: running operations, unsent replies and, for iopen, the
-    /// kernel's lookup count.
+    /// Number of running operations and unsent replies that prevent a demotion.
     holders: u64,
+    /// For an iopen glock, the kernel's lookup count of the inode, which also prevents a demotion.
+    lookups: u64,
+    /// The glock covers one of this node's own system files, and is kept until unmount.
+    is_pinned: bool,
+    /// Another node has tried to take this iopen glock exclusively, and leaves the deletion to this one.
+    is_delete_requested: bool,
     /// A request to the lock manager for another mode is in progress.
     is_changing: bool,
-    /// This glock has been requested from the lock manager in exclusive mode in the background; no thread
-    /// waits for the grant.
-    is_async_pending: bool,
     /// Another node is waiting for the glock, so no new holders are admitted until it has been demoted.
     is_demote_pending: bool,
     /// The kernel may have cached attributes or names that are valid only under this glock.
@@ -72,6 +75,10 @@ struct Glock {
 }
 
 impl Glock {
+    fn is_in_use(&self) -> bool {
+        self.holders > 0 || self.lookups > 0
+    }
+
     /// Returns whether a demotion should be delayed because the glock is in active use and within its minimum
     /// hold time. Starts a new `USE_INTERVAL` if the last one is over.
     fn poll_hold_time(&mut self, now: Instant) -> bool {
@@ -102,8 +109,6 @@ pub(crate) struct GlockTable {
     /// Number of threads waiting for a glock to change, excluding the demote worker, which waits on
     /// `demote_requests`.
     waiters: u32,
-    /// The demote worker is carrying out demotions, so it may have a request pending at the lock manager.
-    is_demoting: bool,
     /// Inodes that the kernel has forgotten, oldest first. It may have looked some of them up again since.
     idle_inodes: VecDeque<u64>,
     /// For each inode, the number of open files through which its pages may be modified by a mapping.
@@ -113,18 +118,6 @@ pub(crate) struct GlockTable {
 }
 
 impl GlockTable {
-    /// Creates the table of a node that has just mounted. It holds the freeze glock shared, and permanently
-    /// holds the glocks of its `private_files`, which no other node requests.
-    pub fn new(private_files: [u64; 2]) -> Self {
-        let mut glocks: FxHashMap<LockName, Glock> = FxHashMap::default();
-        for file in private_files {
-            let glock: Glock = Glock { mode: Some(LockMode::Exclusive), holders: 1, ..Glock::default() };
-            glocks.insert(LockName::inode(file), glock);
-        }
-        glocks.insert(LockName::FREEZE, Glock { mode: Some(LockMode::Shared), ..Glock::default() });
-        Self { glocks, ..Self::default() }
-    }
-
     /// Starts a new attempt at a file system operation, by clearing the list of glocks that the previous
     /// attempt used.
     pub fn begin_attempt(&mut self) {
@@ -191,12 +184,6 @@ impl GlockTable {
         }
     }
 
-    /// Returns the glocks to release on unmount. Asynchronous requests are omitted, because closing the
-    /// connection cancels them.
-    pub(super) fn into_names(self) -> impl Iterator<Item = LockName> {
-        self.glocks.into_iter().filter(|(_, glock)| !glock.is_async_pending).map(|(name, _)| name)
-    }
-
     /// Returns a glock whose mode the current thread is changing.
     fn changing(&mut self, name: LockName) -> &mut Glock {
         self.glocks.get_mut(&name).expect("only this thread changes the glock")
@@ -205,7 +192,7 @@ impl GlockTable {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Instant;
+    use threads::Instant;
 
     use super::{Glock, MIN_HOLD_TIME, USE_INTERVAL};
 

@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 
 use rustc_hash::FxHashMap;
+use threads::thread_local;
 
 use super::name::LockName;
 

@@ -9,7 +9,6 @@ use zerocopy::IntoBytes;
 
 use crate::error::Error;
 use crate::file_system::FileSystem;
-use crate::glock::name::LockMode;
 use crate::inode::attributes::NewInode;
 use crate::inode::namespace::RenameMode;
 
@@ -35,7 +34,7 @@ impl FileSystem {
         let (index, per_node) =
             self.run(|tx| Ok((tx.system_file(master, "jindex")?, tx.system_file(master, "per_node")?)))?;
         // Serialize with other callers, which would pick the same journal ID.
-        let _guard = self.lock_inode(index, LockMode::Exclusive)?;
+        let _guard = self.lock_inode_for_write(index)?;
         let names = self.list(index, 0, usize::MAX)?;
         let jid = names.iter().filter(|entry| entry.name.starts_with(b"journal")).count() as u32;
         let result = self.create_per_node_files([mib, quota_change_mib], sequence).and_then(|()| {

@@ -10,7 +10,6 @@ use zerocopy::IntoBytes;
 
 use crate::error::{Attempt, Error};
 use crate::file_system::FileSystem;
-use crate::glock::name::LockMode;
 use crate::transaction::Transaction;
 
 /// The resource groups that growing the file system to the end of its device adds.
@@ -62,7 +61,7 @@ impl FileSystem {
     /// EROFS; ENOSPC if no new resource group fits; or if the file system has withdrawn.
     pub fn grow(&self, stripe: Stripe) -> Result<GrowthPlan, Error> {
         let file = self.core()?.system_inodes.rindex;
-        let _guard = self.lock_inode(file, LockMode::Exclusive)?;
+        let _guard = self.lock_inode_for_write(file)?;
         let growth = self.plan_growth(stripe)?;
         if !self.core()?.is_writable() {
             return Err(Error::Refused(Errno::ROFS));

@@ -1,9 +1,10 @@
 //! Node-local reader-writer locks for file data I/O. Metadata needs none, because operations change it one at
 //! a time in memory. File data is read and written on disk while other operations run.
 
-use std::sync::{Condvar, Mutex, PoisonError};
+use std::sync::PoisonError;
 
 use rustc_hash::FxHashMap;
+use threads::{Condvar, Mutex};
 
 use crate::glock::name::LockMode;
 

@@ -10,6 +10,7 @@ use zerocopy::big_endian::{U32, U64};
 use super::acl::InheritedAcls;
 use super::attributes::{Attributes, NewInode};
 use crate::error::{Abort, Attempt};
+use crate::glock::name::{LockMode, LockName};
 use crate::transaction::Transaction;
 
 /// The behavior of `rename` when the destination name exists.
@@ -223,6 +224,8 @@ impl Transaction<'_> {
 
     /// Returns whether `dir` is the directory `above` or lies in its subtree.
     fn is_descendant(&mut self, dir: u64, above: u64) -> Attempt<bool> {
+        // A kernel node locks one ancestor at a time, and relies on this glock to keep them in place.
+        self.require_glocks(&[(LockName::RENAME, LockMode::Exclusive)])?;
         let mut at = dir;
         // Bound the walk, in case corruption has created a cycle.
         for _ in 0..1 << 20 {
@@ -306,10 +309,15 @@ impl Transaction<'_> {
         self.add_links(ino, 0).map(drop)
     }
 
+    /// Returns whether the bitmap marks the block `ino` as an unlinked inode.
+    pub fn is_unlinked(&mut self, ino: u64) -> Attempt<bool> {
+        Ok(self.block_state(ino)? == BlockState::Unlinked)
+    }
+
     /// Frees a bounded part of an unlinked inode that no node has open. Returns true when nothing is left to
     /// free.
     pub fn free_inode(&mut self, ino: u64, steps: u32) -> Attempt<bool> {
-        if self.block_state(ino)? != BlockState::Unlinked {
+        if !self.is_unlinked(ino)? {
             return Ok(true);
         }
         let dinode = self.copy_of_dinode(ino)?;

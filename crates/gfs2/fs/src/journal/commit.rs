@@ -12,10 +12,10 @@
 //! reallocated block.
 
 use std::io;
-use std::sync::MutexGuard;
 
 use gfs2_format::log::{FLUSH_NORMAL, UNMOUNT};
 use rustix::io::Errno;
+use threads::MutexGuard;
 
 use super::log::{Batch, HeaderFields, Log};
 use super::writer::FlushGuard;

@@ -13,7 +13,7 @@
 
 use std::sync::Arc;
 
-use gfs2_format::log::{DescriptorKind, LogDescriptor, LogHeader};
+use gfs2_format::log::{DescriptorKind, LogDescriptor, LogHeader, UNMOUNT};
 use gfs2_format::quota::StatfsChange;
 use gfs2_format::{BlockKind, Geometry, HEADER_BYTES, MAGIC};
 use rustc_hash::{FxHashMap, FxHashSet};
@@ -63,20 +63,20 @@ pub(crate) struct Batch {
 }
 
 impl Log {
-    /// Resumes a clean journal whose newest header is at block `last` and has the given sequence number.
-    pub fn new(journal: Journal, last: u32, sequence: u64) -> Self {
-        let head = u64::from(last) + 1;
+    /// Resumes a replayed journal whose newest log header is `last`.
+    pub fn new(journal: Journal, last: &LogHeader) -> Self {
+        let head: u64 = u64::from(last.block.get()) + 1;
         Self {
             journal,
             head,
             tail: head,
             checkpointed: head,
-            sequence,
+            sequence: last.sequence.get(),
             running: FxHashMap::default(),
             running_data: 0,
             revokes: FxHashSet::default(),
             pending: FxHashMap::default(),
-            is_closed: false,
+            is_closed: last.flags.get() & UNMOUNT != 0,
             logged_at: FxHashMap::default(),
             generation: 1,
         }

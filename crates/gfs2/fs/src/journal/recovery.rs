@@ -1,4 +1,4 @@
-//! Recovers the journals of failed nodes, in steps that another node can repeat if this one fails too.
+//! The steps of recovering a journal. Another node can repeat each of them if this one fails too.
 
 use std::io;
 
@@ -10,7 +10,6 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 
 use crate::error::Error;
 use crate::file_system::FileSystem;
-use crate::glock::name::{LockMode, LockName};
 use crate::mount::error::OpenError;
 use crate::mount::system_files::NodeFiles;
 use crate::statfs::counters::add_counters;
@@ -41,60 +40,6 @@ impl MergeMarker {
 }
 
 impl FileSystem {
-    /// Replays the journals of failed nodes. Call it after a node fails, before granting any lock that the
-    /// node may have held. Afterwards `scan_next_rgrp_for_unlinked` finds the inodes that the node left
-    /// behind.
-    ///
-    /// # Errors
-    /// If the file system has withdrawn.
-    pub fn recover_journals(&self) -> Result<(), Error> {
-        let Some(locks) = self.cluster.lock_module() else { return Ok(()) };
-        let lock_failed = |errno| self.lock_module_failed(errno);
-        let _guard = self.cluster.lock_recovery();
-        locks.set_mode(LockName::MOUNT, Some(LockMode::Exclusive), true).map_err(lock_failed)?;
-        let own = self.journal_writer.jid();
-        let files = self.core()?.system_inodes;
-        // Lock `statfs` before examining the journals. If a failed node held it, that node's journal is
-        // replayed below, and no later failure can affect the file. The holder also keeps local threads from
-        // reading the stale block.
-        let statfs_lock = self.acquire_for_recovery(LockName::inode(files.statfs))?;
-        // The failed node may have used a journal that was added after this node mounted.
-        let nodes = self
-            .read_node_files_unlocked(files.master, true)
-            .map_err(|why| self.withdraw(why.to_string()))?;
-        let mut dirty = Vec::new();
-        for node in nodes.iter().filter(|node| Some(node.journal.jid) != own) {
-            let name = LockName::journal(node.journal.jid);
-            if locks.set_mode(name, Some(LockMode::Exclusive), false).map_err(lock_failed)? {
-                let last = self.replay(node, false).map_err(|why| self.withdraw(why.to_string()))?;
-                if last.flags.get() & UNMOUNT == 0 {
-                    let last = node.journal.mark_replayed(&*self.device, &last);
-                    dirty.push((node, last.map_err(|why| self.withdraw(why.to_string()))?));
-                } else {
-                    locks.set_mode(name, None, true).map_err(lock_failed)?;
-                }
-            }
-        }
-        let has_replayed = !dirty.is_empty();
-        if has_replayed {
-            self.flush_and_checkpoint()?;
-        }
-        for (node, last) in self.sort_for_recovery(dirty, files.statfs)? {
-            let done = self.finish_recovery(node, files.statfs, &last);
-            done.map_err(|why| self.withdraw(why.to_string()))?;
-            locks.set_mode(LockName::journal(node.journal.jid), None, true).map_err(lock_failed)?;
-        }
-        let mut core = self.core()?;
-        // Without a replay, the cached block may hold unwritten changes of this node and must stay.
-        if has_replayed {
-            core.evict(files.statfs);
-        }
-        core.rgrps.restart_unlinked_scan();
-        drop(core);
-        drop(statfs_lock);
-        locks.set_mode(LockName::MOUNT, None, true).map(drop).map_err(lock_failed)
-    }
-
     /// Replays a journal unless it is clean, and returns its newest log header.
     pub(crate) fn replay(&self, node: &NodeFiles, is_spectator: bool) -> Result<LogHeader, OpenError> {
         let last = node.journal.find_head(&*self.device)?;
@@ -144,14 +89,14 @@ impl FileSystem {
     /// Orders dirty journals for recovery. The `statfs` file has a marker that names the journal whose statfs
     /// changes were merged last. That journal comes first, so that it is marked clean before the marker is
     /// overwritten.
-    pub(crate) fn sort_for_recovery<'n>(
+    pub(crate) fn sort_for_recovery(
         &self,
-        mut dirty: Vec<(&'n NodeFiles, LogHeader)>,
+        dirty: &mut [(NodeFiles, LogHeader)],
         statfs: u64,
-    ) -> Result<Vec<(&'n NodeFiles, LogHeader)>, Error> {
+    ) -> Result<(), Error> {
         let latest = self.read_master_statfs(statfs)?.last_merged;
         dirty.sort_by_key(|(node, last)| MergeMarker::new(node, last) != latest);
-        Ok(dirty)
+        Ok(())
     }
 
     fn read_master_statfs(&self, statfs: u64) -> io::Result<MasterStatfs> {

@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{OnceLock, PoisonError};
 use std::time::Duration;
 
 use block::Device;
 use gfs2_format::BlockSize;
+use threads::{Condvar, Mutex, MutexGuard};
 
 use super::disk::Journal;
 
@@ -33,8 +34,8 @@ impl FlushGuard<'_> {
 /// after its file data has been written, as in `data=ordered` mode.
 #[derive(Debug, Default)]
 pub(crate) struct JournalWriter {
-    /// The location of this node's journal on the device, or `None` on a spectator mount.
-    journal: Option<Journal>,
+    /// The location of this node's journal on the device. Unset on a spectator mount.
+    journal: OnceLock<Journal>,
     /// The lock that allows only one journal commit or checkpoint at a time. It holds the number of the last
     /// durable transaction.
     durable: Mutex<u64>,
@@ -51,20 +52,14 @@ pub(crate) struct JournalWriter {
 }
 
 impl JournalWriter {
-    /// Creates a writer for this node's GFS2 journal. A writer made with `Default` instead has no journal,
-    /// and refuses to write.
-    pub fn new(journal: Journal) -> Self {
-        Self { journal: Some(journal), ..Self::default() }
+    /// Assigns this node's journal, once per mount. Until then the writer refuses to write.
+    pub fn assign(&self, journal: Journal) {
+        assert!(self.journal.set(journal).is_ok(), "a mount has one journal");
     }
 
     /// This node's journal, or an error on a spectator mount.
     pub fn journal(&self) -> io::Result<&Journal> {
-        self.journal.as_ref().ok_or_else(|| io::ErrorKind::ReadOnlyFilesystem.into())
-    }
-
-    /// The ID of this node's journal, or `None` on a spectator mount.
-    pub fn jid(&self) -> Option<u32> {
-        self.journal.as_ref().map(|journal| journal.jid)
+        self.journal.get().ok_or_else(|| io::ErrorKind::ReadOnlyFilesystem.into())
     }
 
     /// Takes the flush lock. It must be taken before the mutex of the in-core state.

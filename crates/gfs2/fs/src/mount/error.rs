@@ -46,7 +46,12 @@ pub enum OpenError {
     MountedNolock,
     /// A request to the cluster's lock manager failed.
     #[error("the cluster's lock manager failed: {0}")]
-    LockModule(Errno),
+    LockModule(#[from] Errno),
+    /// The control lock's value block has the generation that forbids mounts.
+    #[error(
+        "a node has disabled further mounts through the control lock; unmount the file system on all nodes first"
+    )]
+    MountsDisabled,
     /// The journal assigned to this node does not exist.
     #[error("there is no journal {jid}, only 0 to {last}; add journals with gfs2_jadd(8)")]
     NoJournal {

@@ -1,25 +1,21 @@
-//! Mounting: takes the mount locks, recovers dirty journals, and reapplies a previous daemon's redo log.
-
-use std::sync::Arc;
+//! Mounting on a single node: recovers dirty journals, and reapplies a previous daemon's redo log.
 
 use block::Device;
-use gfs2_format::Geometry;
-use gfs2_format::log::UNMOUNT;
+use gfs2_format::log::{LogHeader, UNMOUNT};
+use gfs2_format::{Geometry, Superblock};
 use rustc_hash::FxHashSet;
+use threads::MutexGuard;
 
 use super::error::OpenError;
 use super::options::Options;
 use super::superblock::read_superblock;
-use super::system_files::NodeFiles;
+use super::system_files::{NodeFiles, SystemFiles};
 use crate::error::Error;
 use crate::file_system::FileSystem;
-use crate::glock::cluster::{Cluster, LockModule};
-use crate::glock::name::{LockMode, LockName};
-use crate::glock::table::GlockTable;
 use crate::journal::log::Log;
-use crate::journal::writer::JournalWriter;
-use crate::redo::RedoLog;
+use crate::redo::{Record, RedoLog};
 use crate::transaction::gate::Closure;
+use crate::transaction::state::Core;
 
 impl FileSystem {
     /// Mounts the file system on a single node, replaying all dirty journals.
@@ -39,166 +35,100 @@ impl FileSystem {
     pub fn open_with_redo(
         device: Box<dyn Device>,
         options: &Options,
-        redo: Option<RedoLog>,
-    ) -> Result<(Self, FxHashSet<u64>), OpenError> {
-        Self::open_as(device, options, redo, None)
-    }
-
-    /// Mounts the file system as one node of a cluster, replaying the dirty journals that no other node
-    /// holds.
-    ///
-    /// # Errors
-    /// If the device, the file system, the options or the lock manager do not allow the mount.
-    pub fn open_shared(
-        device: Box<dyn Device>,
-        options: &Options,
-        locks: Arc<dyn LockModule>,
-    ) -> Result<Self, OpenError> {
-        Self::open_as(device, options, None, Some(locks)).map(|(file_system, _)| file_system)
-    }
-
-    fn open_as(
-        device: Box<dyn Device>,
-        options: &Options,
         mut redo: Option<RedoLog>,
-        locks: Option<Arc<dyn LockModule>>,
     ) -> Result<(Self, FxHashSet<u64>), OpenError> {
-        let superblock = read_superblock(&*device)?;
-        if superblock.lock_proto() != "lock_nolock" && !options.is_nolock && locks.is_none() {
+        let superblock: Superblock = read_superblock(&*device)?;
+        if superblock.lock_proto() != "lock_nolock" && !options.is_nolock {
             return Err(OpenError::NeedsCluster(superblock.lock_table()));
         }
-        let geometry = Geometry::new(superblock.block_size());
-        let mut file_system = Self::new(device.into(), geometry, options.memory_bytes);
-        let master = superblock.master_dir.addr.get();
-        if let Some(locks) = &locks {
-            if !locks
-                .set_mode(LockName::LIVE, Some(LockMode::Shared), false)
-                .map_err(OpenError::LockModule)?
-            {
-                return Err(OpenError::MountedNolock);
-            }
-            // This blocks while the file system is frozen.
-            locks.set_mode(LockName::FREEZE, Some(LockMode::Shared), true).map_err(OpenError::LockModule)?;
-            // The mount lock excludes other nodes' mounts and journal recovery.
-            locks
-                .set_mode(LockName::MOUNT, Some(LockMode::Exclusive), true)
-                .map_err(OpenError::LockModule)?;
-        }
-        let nodes = file_system.read_node_files_unlocked(master, locks.is_some())?;
-        let jid = locks.as_ref().map_or(options.jid, |locks| locks.journal_id());
-        let own = nodes
-            .get(jid as usize)
-            .ok_or(OpenError::NoJournal { jid, last: nodes.len().saturating_sub(1) as u32 })?;
-        if let Some(locks) = &locks {
-            locks
-                .set_mode(LockName::journal(jid), Some(LockMode::Exclusive), true)
-                .map_err(OpenError::LockModule)?;
-        }
-        let statfs = file_system.run(|tx| tx.system_file(master, "statfs"))?;
-        if let Some(locks) = &locks {
-            // Lock `statfs` before examining the journals, as `recover_journals` does.
-            let statfs_lock = LockName::inode(statfs);
-            locks.set_mode(statfs_lock, Some(LockMode::Exclusive), true).map_err(OpenError::LockModule)?;
-        }
-        let mut own_header = own.journal.find_head(&*file_system.device)?;
-        let records = redo.as_ref().map_or(Ok(Vec::new()), |redo| redo.records(own_header.sequence.get()));
-        let records = records.map_err(Error::from)?;
-        let done = redo.as_mut().map_or(Ok(FxHashSet::default()), |redo| redo.take_over(&records));
-        let done = done.map_err(Error::from)?;
-        let mut dirty = Vec::new();
-        for node in &nodes {
-            let (is_own, name) = (node.journal.jid == jid, LockName::journal(node.journal.jid));
-            let others = locks.as_ref().filter(|_| !is_own);
-            let is_unused =
-                others.map_or(Ok(true), |locks| locks.set_mode(name, Some(LockMode::Exclusive), false));
-            if !is_unused.map_err(OpenError::LockModule)? {
-                continue;
-            }
-            let last = file_system.replay(node, options.spectator)?;
+        let fs: Self = Self::new(device.into(), Geometry::new(superblock.block_size()), options.memory_bytes);
+        let files: SystemFiles = fs.read_system_files(superblock.master_dir.addr.get())?;
+        let own: &NodeFiles = files.node(options.jid)?;
+        let mut head: LogHeader = own.journal.find_head(&*fs.device)?;
+        let (records, done): (Vec<Record>, FxHashSet<u64>) = take_over(redo.as_mut(), &head)?;
+        let mut dirty: Vec<(NodeFiles, LogHeader)> = Vec::new();
+        for node in &files.nodes {
+            let last: LogHeader = fs.replay(node, options.spectator)?;
             // With redo records, this node's journal gets no new header, because the records refer to its
             // current sequence number.
-            if last.flags.get() & UNMOUNT == 0 && (!is_own || records.is_empty()) {
-                dirty.push((node, node.journal.mark_replayed(&*file_system.device, &last)?));
-            } else if let Some(locks) = others {
-                locks.set_mode(name, None, true).map_err(OpenError::LockModule)?;
+            if last.flags.get() & UNMOUNT == 0 && (node.journal.jid != options.jid || records.is_empty()) {
+                dirty.push((node.clone(), node.journal.mark_replayed(&*fs.device, &last)?));
             }
         }
-        for (node, last) in file_system.sort_for_recovery(dirty, statfs)? {
-            let clean = file_system.finish_recovery(node, statfs, &last)?;
-            if node.journal.jid == jid {
-                own_header = clean;
-            } else if let Some(locks) = &locks {
-                locks
-                    .set_mode(LockName::journal(node.journal.jid), None, true)
-                    .map_err(OpenError::LockModule)?;
+        fs.sort_for_recovery(&mut dirty, files.statfs)?;
+        for (node, last) in dirty {
+            let clean: LogHeader = fs.finish_recovery(&node, files.statfs, &last)?;
+            if node.journal.jid == options.jid {
+                head = clean;
             }
         }
-        if let Some(locks) = &locks {
-            locks.set_mode(LockName::inode(statfs), None, true).map_err(OpenError::LockModule)?;
-        }
-        // Replay has made the cached blocks stale.
-        file_system.core()?.reset();
         if !options.spectator {
-            let log = Log::new(own.journal.clone(), own_header.block.get(), own_header.sequence.get());
-            file_system.core()?.start_log(log);
-            file_system.journal_writer = JournalWriter::new(own.journal.clone());
+            fs.start_journal(own, &head)?;
         }
-        let mut sequence = records.first().map_or(0, |record| record.sequence);
-        for record in &records {
+        fs.apply_redo_records(&records)?;
+        fs.load_statfs(&files, own)?;
+        fs.start_redo(redo.filter(|_| !options.spectator), &records)?;
+        fs.finish_open(&superblock, &files, options)?;
+        Ok((fs, done))
+    }
+
+    /// Makes the file system writable, through the journal `own` whose newest log header is `head`.
+    pub(super) fn start_journal(&self, own: &NodeFiles, head: &LogHeader) -> Result<(), Error> {
+        self.journal_writer.assign(own.journal.clone());
+        self.core()?.start_log(Log::new(own.journal.clone(), head));
+        Ok(())
+    }
+
+    fn apply_redo_records(&self, records: &[Record]) -> Result<(), Error> {
+        let mut sequence: u64 = records.first().map_or(0, |record| record.sequence);
+        for record in records {
             if std::mem::replace(&mut sequence, record.sequence) != record.sequence {
                 // Commit at the original transaction boundary, so that the records stay valid if this process
                 // dies too.
-                file_system.commit()?;
+                self.commit()?;
             }
-            file_system.run(|tx| tx.apply_redo(&record.steps))?;
+            self.run(|tx| tx.apply_redo(&record.steps))?;
         }
-        file_system.load_statfs(master, own)?;
-        if let Some(locks) = locks {
-            file_system.enable_glocks(locks, own, master)?;
-        }
-        let mut core = file_system.core()?;
-        core.quotas.set_journal_count(nodes.len());
-        if file_system.is_shared() {
-            core.rgrps.set_node_share(jid, nodes.len());
-        }
-        if let Some(last) = records.last() {
-            core.statfs.restore(last.statfs);
-        }
-        core.root = superblock.root_dir.addr.get();
-        drop(core);
-        file_system.set_discards(options.discard);
-        file_system.set_quota_mode(options.quota)?;
-        if let Some(mut redo) = redo.filter(|_| !options.spectator) {
-            if !records.is_empty() {
-                file_system.commit()?;
-            }
-            redo.clear().map_err(Error::from)?;
-            file_system.core()?.start_redo(redo).map_err(Error::from)?;
-        }
-        if options.read_only {
-            file_system.core()?.gate.close(Closure::ReadOnly);
-        }
-        if let Some(locks) = file_system.cluster.lock_module() {
-            locks.set_mode(LockName::MOUNT, None, true).map_err(OpenError::LockModule)?;
-        }
-        // Only after releasing the mount lock: a node that holds the rindex glock may be waiting for one that
-        // needs the mount lock.
-        file_system.load_rindex(master)?;
-        if file_system.core()?.is_writable() {
-            file_system.sync_statfs()?;
-        }
-        Ok((file_system, done))
+        Ok(())
     }
 
-    /// Switches to cluster locking: from here on, a block is cached only under its glock.
-    fn enable_glocks(
-        &mut self,
-        locks: Arc<dyn LockModule>,
-        own: &NodeFiles,
-        master: u64,
-    ) -> Result<(), OpenError> {
-        self.core()?.enable_glocks(GlockTable::new([own.statfs_change, own.quota_change]));
-        self.cluster = Cluster::new(locks);
-        self.load_statfs(master, own)
+    /// Commits the reapplied `records`, and starts recording new operations in `redo`.
+    fn start_redo(&self, redo: Option<RedoLog>, records: &[Record]) -> Result<(), Error> {
+        let Some(mut redo) = redo else { return Ok(()) };
+        if let Some(last) = records.last() {
+            self.core()?.statfs.restore(last.statfs);
+            self.commit()?;
+        }
+        redo.clear()?;
+        Ok(self.core()?.start_redo(redo)?)
     }
+
+    /// Applies the options, and loads what operations need.
+    pub(super) fn finish_open(
+        &self,
+        superblock: &Superblock,
+        files: &SystemFiles,
+        options: &Options,
+    ) -> Result<(), OpenError> {
+        let mut core: MutexGuard<'_, Core> = self.core()?;
+        core.quotas.set_journal_count(files.nodes.len());
+        core.root = superblock.root_dir.addr.get();
+        if options.read_only {
+            core.gate.close(Closure::ReadOnly);
+        }
+        drop(core);
+        self.set_discards(options.discard);
+        self.set_quota_mode(options.quota)?;
+        self.load_rindex(files.rindex)?;
+        Ok(self.sync_statfs()?)
+    }
+}
+
+/// Returns the uncommitted records in the redo log of a journal with the newest header `head`, and the IDs of the
+/// requests that previous processes completed.
+fn take_over(redo: Option<&mut RedoLog>, head: &LogHeader) -> Result<(Vec<Record>, FxHashSet<u64>), Error> {
+    let Some(redo) = redo else { return Ok(Default::default()) };
+    let records: Vec<Record> = redo.records(head.sequence.get())?;
+    let done: FxHashSet<u64> = redo.take_over(&records)?;
+    Ok((records, done))
 }

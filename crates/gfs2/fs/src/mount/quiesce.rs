@@ -1,17 +1,49 @@
 //! Stops changes and leaves a clean journal: for a freeze, a switch to read-only, and unmount.
 
+use std::cell::Cell;
+
 use gfs2_format::log::{FLUSH_FREEZE, FLUSH_SHUTDOWN};
 use rustix::io::Errno;
+use threads::{MutexGuard, thread_local};
 
 use crate::error::Error;
 use crate::file_system::FileSystem;
 use crate::transaction::gate::Closure;
+use crate::transaction::state::Core;
 
 /// How often `quiesce` tries to bring the local statfs changes to zero while other threads keep writing. A
 /// remainder is harmless.
 const STATFS_SYNC_TRIES: u32 = 8;
 
+thread_local! {
+    /// Whether the current thread has a `Writer` that the write gate counts.
+    static IS_WRITER: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Delays a freeze of a shared mount until dropped (`sb_start_write`).
+pub(crate) struct Writer<'a>(Option<&'a FileSystem>);
+
+impl Drop for Writer<'_> {
+    fn drop(&mut self) {
+        let Some(fs) = self.0 else { return };
+        IS_WRITER.set(false);
+        if fs.core_unchecked().gate.remove_writer() {
+            fs.notify_gate_changed();
+        }
+    }
+}
+
 impl FileSystem {
+    /// Begins an operation of several transactions. Returns `None` if a shared mount is frozen or freezing.
+    pub(crate) fn try_begin_write(&self) -> Result<Option<Writer<'_>>, Error> {
+        if !self.is_shared() || IS_WRITER.get() {
+            return Ok(Some(Writer(None)));
+        }
+        let is_admitted: bool = self.core()?.gate.try_add_writer();
+        IS_WRITER.set(is_admitted);
+        Ok(is_admitted.then(|| Writer(Some(self))))
+    }
+
     /// Returns whether the file system is frozen, by this node or by another.
     pub fn is_frozen(&self) -> bool {
         self.core().is_ok_and(|core| core.gate.is_frozen())
@@ -22,10 +54,9 @@ impl FileSystem {
     /// # Errors
     /// EBUSY if it is frozen already; EROFS if it is read-only; or if it has withdrawn.
     pub fn freeze(&self) -> Result<(), Error> {
-        self.freeze_others()?;
-        if let Err(why) = self.quiesce(Closure::Freeze) {
-            self.thaw_others()?;
-            return Err(why);
+        match self.cluster.dlm() {
+            Some(dlm) => self.freeze_cluster(dlm)?,
+            None => self.quiesce(Closure::Freeze)?,
         }
         Ok(self.core()?.record_frozen(true)?)
     }
@@ -33,24 +64,36 @@ impl FileSystem {
     /// Syncs quotas and statfs, stops accepting changes for the given reason (frozen or read-only), and marks
     /// the journal clean.
     pub(crate) fn quiesce(&self, closure: Closure) -> Result<(), Error> {
+        let mut core: MutexGuard<'_, Core> = self.core()?;
+        if core.log().is_none() {
+            return Err(Error::Refused(Errno::ROFS));
+        }
+        core.gate.check_open().map_err(Error::Refused)?;
+        core.gate.begin_drain();
+        drop(core);
+        let closed: Result<(), Error> = self.sync_and_close_gate(closure);
+        self.core()?.gate.end_drain();
+        self.notify_gate_changed();
+        closed?;
+        self.close_journal(match closure {
+            Closure::Freeze => FLUSH_FREEZE,
+            Closure::ReadOnly => FLUSH_SHUTDOWN,
+        })
+    }
+
+    fn sync_and_close_gate(&self, closure: Closure) -> Result<(), Error> {
+        self.wait_for_gate(|gate| !gate.has_writers())?;
         for tries_left in (0..STATFS_SYNC_TRIES).rev() {
-            let mut core = self.core()?;
-            if core.log().is_none() {
-                return Err(Error::Refused(Errno::ROFS));
-            }
+            self.sync_quotas()?;
+            self.sync_statfs()?;
+            let mut core: MutexGuard<'_, Core> = self.core()?;
             core.gate.check_open().map_err(Error::Refused)?;
             if core.statfs.is_synced() || tries_left == 0 {
                 core.gate.close(closure);
                 break;
             }
-            drop(core);
-            self.sync_quotas()?;
-            self.sync_statfs()?;
         }
-        self.close_journal(match closure {
-            Closure::Freeze => FLUSH_FREEZE,
-            Closure::ReadOnly => FLUSH_SHUTDOWN,
-        })
+        Ok(())
     }
 
     /// Switches between read-only and read-write. Switching to read-only leaves a clean journal.
@@ -78,35 +121,45 @@ impl FileSystem {
     /// # Errors
     /// EINVAL if the file system is not frozen, or was frozen by another node; or if it has withdrawn.
     pub fn thaw(&self) -> Result<(), Error> {
-        self.thaw_others()?;
         let mut core = self.core()?;
+        // In one step, or another node's freeze could begin in between and find this node frozen already.
+        self.release_freeze_glock(&mut core)?;
         let was_frozen = core.gate.lift(Closure::Freeze);
         core.record_frozen(false)?;
         drop(core);
-        self.notify_thawed();
+        self.notify_gate_changed();
         if was_frozen { Ok(()) } else { Err(Error::Refused(Errno::INVAL)) }
     }
 
-    /// Unmounts cleanly: syncs quotas and statfs, marks the journal clean and releases all glocks.
+    /// Unmounts cleanly: syncs quotas and statfs, marks the journal clean and leaves the lockspace.
     ///
     /// # Errors
     /// If the file system has withdrawn.
     pub fn close(&self) -> Result<(), Error> {
-        let mut core = self.core()?;
-        if core.log().is_none() {
+        let closed: Result<(), Error> = self.stop_writing();
+        if let Some(dlm) = self.cluster.dlm() {
+            dlm.leave(closed.is_ok());
+        }
+        closed
+    }
+
+    fn stop_writing(&self) -> Result<(), Error> {
+        if self.core()?.log().is_none() {
             return Ok(());
         }
-        core.gate.lift(Closure::Freeze);
-        let is_read_only = core.gate.is_read_only();
-        drop(core);
-        self.notify_thawed();
-        if !is_read_only {
-            self.sync_quotas()?;
-            self.sync_statfs()?;
-            self.close_journal(FLUSH_SHUTDOWN)?;
+        self.merge_replayed_journals()?;
+        match self.quiesce(Closure::ReadOnly) {
+            // Another thread has closed the gate, but may not have closed the journal yet.
+            Err(Error::Refused(Errno::ROFS | Errno::BUSY)) => self.close_journal(FLUSH_SHUTDOWN)?,
+            quiesced => quiesced?,
         }
-        self.core()?.stop_log();
+        let mut core: MutexGuard<'_, Core> = self.core()?;
+        core.stop_log();
+        // Blocked writers now fail with EROFS.
+        core.gate.lift(Closure::Freeze);
+        drop(core);
+        self.notify_gate_changed();
         self.journal_writer.notify_stopped();
-        self.release_all_glocks()
+        Ok(())
     }
 }

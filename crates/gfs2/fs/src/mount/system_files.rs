@@ -9,7 +9,7 @@ use gfs2_format::quota::StatfsChange;
 use zerocopy::FromBytes;
 
 use super::error::OpenError;
-use crate::error::{Abort, AtBlock, Attempt};
+use crate::error::{Abort, AtBlock, Attempt, Error};
 use crate::file_system::FileSystem;
 use crate::inode::extent::Extent;
 use crate::journal::disk::Journal;
@@ -27,6 +27,24 @@ pub(crate) struct NodeFiles {
     pub journal: Journal,
     pub statfs_change: u64,
     pub quota_change: u64,
+}
+
+/// The dinode addresses of the system files, and the files of each journal ID.
+#[derive(Clone, Debug)]
+pub(crate) struct SystemFiles {
+    pub master: u64,
+    pub rindex: u64,
+    pub statfs: u64,
+    pub quota: u64,
+    pub nodes: Vec<NodeFiles>,
+}
+
+impl SystemFiles {
+    pub fn node(&self, jid: u32) -> Result<&NodeFiles, OpenError> {
+        self.nodes
+            .get(jid as usize)
+            .ok_or(OpenError::NoJournal { jid, last: self.nodes.len().saturating_sub(1) as u32 })
+    }
 }
 
 impl Transaction<'_> {
@@ -59,34 +77,30 @@ impl Transaction<'_> {
 
 impl FileSystem {
     /// Reads the resource group index and checks that the file system fits on the device.
-    pub(super) fn load_rindex(&self, master: u64) -> Result<(), OpenError> {
-        let file = self.run(|tx| tx.system_file(master, "rindex"))?;
+    pub(super) fn load_rindex(&self, file: u64) -> Result<(), OpenError> {
         self.core()?.system_inodes.rindex = file;
         let needs = self.run(|tx| Ok(tx.core.rgrps.end()))?;
         let has = self.device.size_bytes() >> self.geometry.block.shift();
         if needs > has { Err(OpenError::TooShort { has, needs }) } else { Ok(()) }
     }
 
-    /// Reads all journals' locations directly from disk. Takes no glocks, because their holders may be
-    /// waiting for this recovery. Retries on a shared mount, where another node may be adding a journal;
+    /// Locates the system files, bypassing the cache. Takes no glocks, because their holders may be waiting for a
+    /// recovery that needs the result. Retries on a shared mount, where another node may be adding a journal;
     /// journals in use are always on disk.
-    pub(crate) fn read_node_files_unlocked(
-        &self,
-        master: u64,
-        is_shared: bool,
-    ) -> Result<Vec<NodeFiles>, OpenError> {
-        let mut tries_left = if is_shared { JINDEX_READ_TRIES } else { 1 };
+    pub(crate) fn read_system_files(&self, master: u64) -> Result<SystemFiles, OpenError> {
+        let mut tries_left: u32 = if self.is_shared() { JINDEX_READ_TRIES } else { 1 };
         loop {
             tries_left -= 1;
-            let nodes = Self::new(Arc::clone(&self.device), self.geometry.clone(), 0).read_node_files(master);
-            if nodes.is_ok() || tries_left == 0 {
-                return nodes;
+            let reader: Self = Self::new(Arc::clone(&self.device), self.geometry.clone(), 0);
+            let files: Result<SystemFiles, OpenError> = reader.find_system_files(master);
+            if files.is_ok() || tries_left == 0 {
+                return files;
             }
-            std::thread::sleep(JINDEX_RETRY_DELAY);
+            threads::sleep(JINDEX_RETRY_DELAY);
         }
     }
 
-    fn read_node_files(&self, master: u64) -> Result<Vec<NodeFiles>, OpenError> {
+    fn find_system_files(&self, master: u64) -> Result<SystemFiles, OpenError> {
         let (index, per_node) =
             self.run(|tx| Ok((tx.system_file(master, "jindex")?, tx.system_file(master, "per_node")?)))?;
         let names = self.list(index, 0, usize::MAX)?;
@@ -105,27 +119,30 @@ impl FileSystem {
             let (statfs_change, quota_change) = (files.0.inum.addr.get(), files.1.inum.addr.get());
             nodes.push(NodeFiles { journal, statfs_change, quota_change });
         }
-        Ok(nodes)
+        let find = |name: &str| self.run(|tx| tx.system_file(master, name));
+        Ok(SystemFiles {
+            master,
+            rindex: find("rindex")?,
+            statfs: find("statfs")?,
+            quota: find("quota")?,
+            nodes,
+        })
     }
 
-    /// Locates this node's system files, and reads the statfs counters from them.
-    pub(super) fn load_statfs(&self, master: u64, own: &NodeFiles) -> Result<(), OpenError> {
-        let (files, master_statfs, local) = self.run(|tx| {
-            let files = SystemInodes {
-                master,
-                rindex: 0,
-                statfs: tx.system_file(master, "statfs")?,
-                quota: tx.system_file(master, "quota")?,
-                statfs_change: own.statfs_change,
-                quota_change: own.quota_change,
-            };
-            Ok((
-                files,
-                tx.read_stuffed::<StatfsChange>(files.statfs)?,
-                tx.read_stuffed::<StatfsChange>(own.statfs_change)?,
-            ))
-        })?;
-        self.core()?.load_system_files(files, Statfs::new(master_statfs, local));
-        Ok(())
+    /// Adopts the addresses of this node's system files, and reads the statfs counters from them.
+    pub(super) fn load_statfs(&self, files: &SystemFiles, own: &NodeFiles) -> Result<(), Error> {
+        let SystemFiles { master, statfs, quota, .. } = *files;
+        let NodeFiles { statfs_change, quota_change, .. } = *own;
+        self.run(|tx| {
+            let counters: Statfs = Statfs::new(
+                tx.read_stuffed::<StatfsChange>(statfs)?,
+                tx.read_stuffed::<StatfsChange>(statfs_change)?,
+            );
+            tx.core.load_system_files(
+                SystemInodes { master, rindex: 0, statfs, quota, statfs_change, quota_change },
+                counters,
+            );
+            Ok(())
+        })
     }
 }

@@ -12,6 +12,8 @@ use crate::glock::name::LockMode;
 use crate::inode::attributes::Attributes;
 use crate::inode::file::{ReadSegment, Seek};
 use crate::inode::io_lock::IoGuard;
+use crate::mount::quiesce::Writer;
+use crate::transaction::gate::WriteGate;
 
 /// Maximum number of pointer blocks that one transaction processes when freeing a file. Halved until it fits
 /// the journal.
@@ -31,13 +33,21 @@ impl FileSystem {
         Ok((self.io_locks.lock(ino, mode), holders))
     }
 
-    /// Locks an inode's data exclusively. On a shared mount, first waits for a freeze to end, so that readers
-    /// are not blocked meanwhile.
-    pub(crate) fn lock_inode_for_write(&self, ino: u64) -> Result<(IoGuard<'_>, GlockHolders<'_>), Error> {
-        if self.is_shared() {
-            self.wait_until_thawed(self.core()?);
+    /// Locks an inode's data exclusively. On a shared mount, first waits for a freeze to end and then delays the
+    /// next one, so that a frozen node holds no glock that readers on other nodes need.
+    pub(crate) fn lock_inode_for_write(
+        &self,
+        ino: u64,
+    ) -> Result<(IoGuard<'_>, Writer<'_>, GlockHolders<'_>), Error> {
+        loop {
+            // Count the writer only afterwards: a frozen node cannot release the glock of a file with dirty pages.
+            let holders: GlockHolders<'_> = self.acquire_inode_glock(ino, LockMode::Exclusive)?;
+            if let Some(writer) = self.try_begin_write()? {
+                return Ok((self.io_locks.lock(ino, LockMode::Exclusive), writer, holders));
+            }
+            drop(holders);
+            self.wait_for_gate(WriteGate::admits_writers)?;
         }
-        self.lock_inode(ino, LockMode::Exclusive)
     }
 
     /// Sets the chattr(1) flags selected by `mask` to their values in `wanted`.
@@ -200,18 +210,32 @@ impl FileSystem {
         self.run(|tx| tx.seek(ino, offset, wanted))
     }
 
-    /// Frees an unlinked inode that is not open on this node; an inode that has links is left unchanged.
-    /// Returns false if another node still references it, in which case call again after `lock_granted`.
+    /// Frees an unlinked inode that is not open on this node; any other inode is left unchanged. Returns false if
+    /// a node still references it. Another node that does so takes over the deletion.
     ///
     /// # Errors
     /// If the file system has withdrawn.
     pub fn delete_unlinked(&self, ino: u64) -> Result<bool, Error> {
-        let Some(iopen) = self.try_lock_iopen_exclusive(ino)? else { return Ok(false) };
+        let is_gone = || Ok::<bool, Error>(self.is_shared() && !self.run(|tx| tx.is_unlinked(ino))?);
+        // Another node may have deleted the inode and reused its address. Do not disturb the new inode's users.
+        if is_gone()? {
+            return Ok(true);
+        }
         let guard = self.lock_inode_for_write(ino)?;
-        while !self.in_steps(|steps| self.run(|tx| tx.free_inode(ino, steps)))? {}
+        if is_gone()? {
+            return Ok(true);
+        }
+        if !self.try_lock_iopen_exclusive(ino)? {
+            return Ok(false);
+        }
+        let freed: Result<bool, Error> = loop {
+            match self.in_steps(|steps| self.run(|tx| tx.free_inode(ino, steps))) {
+                Ok(false) => {}
+                freed => break freed,
+            }
+        };
         drop(guard);
-        drop(iopen);
         self.release_iopen(ino)?;
-        Ok(true)
+        freed
     }
 }

@@ -95,7 +95,7 @@ impl FileSystem {
     }
 
     /// Removes a directory entry. Returns the inode number and whether that was its last link; if so, call
-    /// `delete_unlinked` once the inode is no longer open.
+    /// `add_unlinked`, or `delete_unlinked` once the inode is no longer open.
     ///
     /// # Errors
     /// ENOENT, EISDIR, ENOTDIR, ENOTEMPTY, EPERM.

@@ -5,6 +5,7 @@ use std::cell::Cell;
 use gfs2_format::BlockKind;
 use gfs2_format::quota::{Quota, QuotaChange, QuotaId};
 use rustix::io::Errno;
+use threads::thread_local;
 use zerocopy::{FromBytes, IntoBytes};
 
 use super::state::QuotaMode;
@@ -110,8 +111,7 @@ impl Transaction<'_> {
     pub(super) fn write_shared_quota(&mut self, id: QuotaId, quota: &Quota) -> Attempt<()> {
         // The exclusive glock invalidates other nodes' cached copies.
         self.require_glocks(&[(LockName::quota(id), LockMode::Exclusive)])?;
-        // Drop the cached record instead of updating it, because this attempt may still be rolled back.
-        self.core.quotas.uncache(id);
+        self.core.quotas.stage(id, *quota);
         self.plan_write(self.core.system_inodes.quota, id.offset(), quota.as_bytes())
     }
 }

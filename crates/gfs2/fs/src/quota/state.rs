@@ -44,6 +44,8 @@ pub(crate) struct Quotas {
     /// Cached records of the `quota` file. On a shared mount, each is valid while this node holds its quota
     /// glock.
     cached: FxHashMap<QuotaId, Quota>,
+    /// The records that the current attempt has written. They are cached only if it is not rolled back.
+    staged: Vec<(QuotaId, Quota)>,
     /// The number of journals, which bounds the number of nodes that can be allocating.
     journals: i64,
     /// The users and groups for which this node has allocated its share of the remaining quota. Their usage
@@ -109,9 +111,15 @@ impl Quotas {
         self.cached.insert(id, quota);
     }
 
-    /// Drops the cached record for `id`, before this node changes it.
-    pub(super) fn uncache(&mut self, id: QuotaId) {
+    /// Replaces the cached record for `id` once the current attempt has completed.
+    pub(super) fn stage(&mut self, id: QuotaId, quota: Quota) {
         self.cached.remove(&id);
+        self.staged.push((id, quota));
+    }
+
+    /// The cached copy of record number `index` of the `quota` file, if any.
+    pub fn cached_at(&self, index: u64) -> Option<Quota> {
+        self.cached(QuotaId::from_index(index)?)
     }
 
     /// Schedules an immediate sync if the limit would be reached had every node allocated as much as this one
@@ -129,18 +137,19 @@ impl Quotas {
     pub fn begin(&mut self) {
         self.new_records.clear();
         self.needs_sync.clear();
+        self.staged.clear();
     }
 
-    /// Returns and clears the list of users and groups whose usage must be synced to the `quota` file as soon
-    /// as the current file system operation has finished.
-    pub fn take_needs_sync(&mut self) -> Vec<QuotaId> {
+    /// Completes an attempt. Returns the users and groups whose usage must now be synced to the `quota` file.
+    pub fn complete(&mut self) -> Vec<QuotaId> {
+        self.cached.extend(self.staged.drain(..));
         std::mem::take(&mut self.needs_sync)
     }
 
     /// Drops the cached copy of record number `index` of the `quota` file. Returns the record's user or group
     /// if that has a hard limit and a record in this node's `quota_change` file.
     pub fn invalidate(&mut self, index: u64) -> Option<QuotaId> {
-        let id = self.cached.keys().copied().find(|id| id.index() == index)?;
+        let id: QuotaId = QuotaId::from_index(index)?;
         let quota = self.cached.remove(&id)?;
         Some(id).filter(|id| quota.limit != 0 && self.records.contains_key(id))
     }

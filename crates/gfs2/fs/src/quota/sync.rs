@@ -78,18 +78,16 @@ impl FileSystem {
     /// # Errors
     /// If the file system has withdrawn.
     pub fn sync_quotas(&self) -> Result<(), Error> {
-        let core = self.core()?;
-        if !core.is_writable() {
-            return Ok(());
-        }
-        let ids: Vec<QuotaId> = core.quotas.tracked_ids();
-        drop(core);
+        let ids: Vec<QuotaId> = self.core()?.quotas.tracked_ids();
         self.sync_quotas_of(&ids)
     }
 
     pub(crate) fn sync_quotas_of(&self, ids: &[QuotaId]) -> Result<(), Error> {
         for batch in ids.chunks(SYNC_BATCH_IDS) {
             self.run(|tx| {
+                if !tx.core.is_writable() {
+                    return Ok(());
+                }
                 for id in batch {
                     let change = tx.quota_change(*id)?;
                     if change == 0 {
@@ -167,10 +165,7 @@ impl FileSystem {
         while at < end {
             let Ok(data) = self.seek(file, at, Seek::Data) else { break };
             let hole = self.seek(file, data, Seek::Hole)?;
-            ids.extend((data / size..hole.div_ceil(size)).filter_map(|index| {
-                let id = u32::try_from(index / 2).ok()?;
-                Some(if index % 2 == 0 { QuotaId::User(id) } else { QuotaId::Group(id) })
-            }));
+            ids.extend((data / size..hole.div_ceil(size)).filter_map(QuotaId::from_index));
             at = hole;
         }
         ids.sort_unstable();

@@ -104,6 +104,12 @@ impl ResourceGroups {
         &self.all[number].index
     }
 
+    /// The entry of the resource group whose header is at `addr`.
+    pub fn at(&self, addr: u64) -> Option<RindexEntry> {
+        let number: usize = self.all.binary_search_by_key(&addr, |group| group.index.addr.get()).ok()?;
+        Some(self.all[number].index)
+    }
+
     /// The number of the resource group that has `block` among its allocatable blocks.
     pub fn containing(&self, block: u64) -> Option<usize> {
         let after = self.all.partition_point(|group| group.index.addr.get() <= block);

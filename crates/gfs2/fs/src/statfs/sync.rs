@@ -6,6 +6,8 @@ use zerocopy::IntoBytes;
 use super::counters::{Statfs, Statistics};
 use crate::error::Error;
 use crate::file_system::FileSystem;
+use crate::glock::name::{LockMode, LockName};
+use crate::lock_dlm::LockDlm;
 
 impl FileSystem {
     /// Returns the usage counters, including this node's changes. Other nodes' changes appear only after a
@@ -24,16 +26,16 @@ impl FileSystem {
     /// # Errors
     /// If the file system has withdrawn.
     pub fn exchange_statfs(&self) -> Result<(), Error> {
-        let core = self.core()?;
-        let is_possible = self.is_shared() && core.is_writable();
-        drop(core);
-        if is_possible { self.sync_statfs() } else { Ok(()) }
+        if self.is_shared() { self.sync_statfs() } else { Ok(()) }
     }
 
     /// Adds this node's statfs changes, and any new resource groups, to the shared `statfs` file
-    /// (`gfs2_statfs_sync`).
+    /// (`gfs2_statfs_sync`). Does nothing while read-only or frozen.
     pub(crate) fn sync_statfs(&self) -> Result<(), Error> {
         self.run(|tx| {
+            if !tx.core.is_writable() {
+                return Ok(());
+            }
             let master = tx.core.system_inodes.statfs;
             // Reread the file, because another node may have changed it.
             let before = tx.read_stuffed::<StatfsChange>(master)?;
@@ -43,6 +45,17 @@ impl FileSystem {
                 content[..size_of::<StatfsChange>()].copy_from_slice(total.as_bytes());
             }
             Ok(())
-        })
+        })?;
+        self.release_statfs_glock();
+        Ok(())
+    }
+
+    /// A kernel node changes the `statfs` file without its glock when it recovers a journal, so beside kernel
+    /// nodes the file is not kept cached (`GL_NOCACHE`).
+    pub(crate) fn release_statfs_glock(&self) {
+        if self.cluster.dlm().is_some_and(LockDlm::has_kernel_peers) {
+            let statfs: u64 = self.core_unchecked().system_inodes.statfs;
+            self.request_demote(LockName::inode(statfs), LockMode::Exclusive);
+        }
     }
 }

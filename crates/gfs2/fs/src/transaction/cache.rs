@@ -78,11 +78,6 @@ impl BufferCache {
         }
     }
 
-    /// The buffer cache's capacity in blocks. `shrink` evicts blocks while the cache holds more.
-    pub fn limit(&self) -> usize {
-        self.blocks_max
-    }
-
     /// Exempts the block at `addr` from eviction.
     pub fn pin(&mut self, addr: u64) {
         self.pinned.push(addr);

@@ -21,6 +21,10 @@ pub(crate) enum Closure {
 pub(crate) struct WriteGate {
     is_frozen: bool,
     is_read_only: bool,
+    /// Number of operations of several transactions that are in progress on a shared mount.
+    writers: u32,
+    /// Number of threads that wait for `writers` to finish, so that they can close the gate.
+    draining: u32,
 }
 
 impl WriteGate {
@@ -56,6 +60,36 @@ impl WriteGate {
         } else {
             Ok(())
         }
+    }
+
+    /// Whether an operation of several transactions may begin without being stopped halfway by a freeze.
+    pub fn admits_writers(&self) -> bool {
+        !self.is_frozen && self.draining == 0
+    }
+
+    /// Counts an operation of several transactions, if it `admits_writers`.
+    pub fn try_add_writer(&mut self) -> bool {
+        self.writers += u32::from(self.admits_writers());
+        self.admits_writers()
+    }
+
+    /// Undoes `try_add_writer`. Returns whether a thread is waiting for that.
+    pub fn remove_writer(&mut self) -> bool {
+        self.writers -= 1;
+        self.draining > 0
+    }
+
+    pub fn has_writers(&self) -> bool {
+        self.writers > 0
+    }
+
+    /// Admits no new writers until `end_drain`.
+    pub fn begin_drain(&mut self) {
+        self.draining += 1;
+    }
+
+    pub fn end_drain(&mut self) {
+        self.draining -= 1;
     }
 
     /// Stops operations from modifying the file system, for the given reason (frozen or read-only), until

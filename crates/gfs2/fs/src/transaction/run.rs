@@ -2,9 +2,10 @@
 
 use std::io;
 use std::ops::Range;
-use std::sync::{Arc, MutexGuard};
+use std::sync::Arc;
 
 use rustix::io::Errno;
+use threads::MutexGuard;
 
 use super::data_write::{DataWrite, WriteSource};
 use super::state::Core;
@@ -50,7 +51,7 @@ impl FileSystem {
                     self.hold_reply_glocks(&mut core);
                     let generation = core.log.as_ref().map_or(0, Log::generation);
                     let is_due = core.is_due();
-                    let quotas_to_sync = core.quotas.take_needs_sync();
+                    let quotas_to_sync = core.quotas.complete();
                     if !writes.is_empty() {
                         // Register the writes under the mutex, before another thread can commit the
                         // transaction.
@@ -70,7 +71,7 @@ impl FileSystem {
                     }
                     if !quotas_to_sync.is_empty() {
                         drop(holders);
-                        self.sync_quotas_of(&quotas_to_sync)?;
+                        self.sync_quotas_after_reply(quotas_to_sync)?;
                     }
                     return Ok(value);
                 }
@@ -110,12 +111,10 @@ impl FileSystem {
                 }
                 Err(Abort::Frozen) => {
                     // Release the glocks, so that other nodes can read during the freeze.
-                    if holders.is_some() {
-                        drop(core);
-                        drop(holders.take());
-                        core = self.core()?;
-                    }
-                    self.wait_until_thawed(core);
+                    drop(core);
+                    drop(holders.take());
+                    self.release_reply_glocks();
+                    self.wait_for_gate(|gate| !gate.is_frozen())?;
                 }
                 Err(Abort::Refused(Errno::NOSPC))
                     if !has_freed && core.log.as_ref().is_some_and(Log::is_dirty) =>

@@ -9,7 +9,7 @@ use gfs2_format::dinode::{DINODE_BYTES, Dinode};
 use gfs2_format::quota::StatfsChange;
 use zerocopy::IntoBytes;
 
-use super::cache::{BufferCache, BufferState};
+use super::cache::{Block, BufferCache, BufferState};
 use super::gate::{Closure, WriteGate};
 use crate::glock::name::{LockKind, LockName};
 use crate::glock::table::GlockTable;
@@ -51,7 +51,7 @@ pub(crate) struct Core {
     pub quotas: Quotas,
     pub statfs: Statfs,
     pub system_inodes: SystemInodes,
-    /// This node's glocks. `None` on a single-node mount and after unmount.
+    /// This node's glocks. `None` on a single-node mount.
     pub glocks: Option<GlockTable>,
     /// The inode number of the root directory.
     pub root: u64,
@@ -82,11 +82,6 @@ impl Core {
             root: 0,
             attempts: 0,
         }
-    }
-
-    /// Resets the mount's in-core state, including the block cache, after a journal replay has made it stale.
-    pub fn reset(&mut self) {
-        *self = Self::new(self.geometry.clone(), self.cache.limit());
     }
 
     /// Starts logging changes, which makes the file system writable.
@@ -129,9 +124,9 @@ impl Core {
 
     /// Switches the mount to cluster locking. Empties the block cache, because from here on a block may be
     /// cached only while its glock is held.
-    pub fn enable_glocks(&mut self, glocks: GlockTable) {
+    pub fn enable_glocks(&mut self) {
         self.cache.enable_glock_tracking();
-        self.glocks = Some(glocks);
+        self.glocks = Some(GlockTable::default());
     }
 
     /// Starts one try of a file system operation, which may be rolled back and retried. Resets the quota and
@@ -254,6 +249,11 @@ impl Core {
     /// Returns a copy of the dinode at `addr` if that block is cached, without validating it.
     pub fn cached_dinode(&mut self, addr: u64) -> Option<Dinode> {
         self.cache.peek(addr).and_then(|buffer| Dinode::from_block(&buffer.data).ok().copied())
+    }
+
+    /// Returns the block at `addr` if it is cached.
+    pub fn cached_block(&mut self, addr: u64) -> Option<Block> {
+        self.cache.peek(addr).map(|buffer| Arc::clone(&buffer.data))
     }
 
     /// Drops the blocks, hints and quota records that are valid only under the glock `name`.

@@ -1,25 +1,50 @@
 //! Tests of several nodes sharing one disk, as threads with an in-process lock manager.
 
 mod failing_device;
+mod kernel_peer;
 mod lock_manager;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicI64};
 use std::time::Duration;
 
 use self::failing_device::{DiskPath, FailingDevice};
-use self::lock_manager::{LockClient, LockManager, RECOVERS};
+use self::lock_manager::{LOCKSPACE, LockManager};
 use block::Device;
 use gfs2_fs::{
-    Attributes, Error, FileSystem, FileType, NewInode, OpenError, Options, QuotaId, QuotaMode, RenameMode,
-    Stripe,
+    Attributes, Error, FileSystem, FileType, LockDlm, NewInode, OpenError, Options, QuotaId, QuotaMode,
+    RenameMode, Stripe,
 };
 use rustix::io::Errno;
 
 use crate::disk::{Disk, Event};
 use crate::fsck;
+
+/// Runs each test with both ways of coordinating recovery.
+macro_rules! with_both_protocols {
+    ($($test:ident),* $(,)?) => {
+        mod mount_lock {
+            $(#[test] fn $test() { super::$test(false) })*
+        }
+        mod control_lock {
+            $(#[test] fn $test() { super::$test(true) })*
+        }
+    };
+}
+
+with_both_protocols!(
+    changes_are_visible_on_the_other_node,
+    nodes_work_side_by_side,
+    a_failed_node_is_recovered,
+    another_node_fails_during_recovery,
+    an_interrupted_recovery_is_completed_by_another_node,
+    all_nodes_use_the_space_after_growth,
+    a_further_node_gets_a_new_journal,
+    a_limit_holds_on_all_nodes,
+    a_freeze_applies_to_all_nodes,
+    totals_survive_a_recovery_that_finds_nothing_to_replay,
+);
 
 /// Deletes an unlinked inode, retrying until no other node references it.
 fn free(fs: &FileSystem, ino: u64) -> Result<(), Error> {
@@ -35,22 +60,15 @@ struct Node {
 }
 
 impl Node {
-    fn mount(manager: &Arc<LockManager>, disk: &Disk, node: usize) -> Self {
+    fn mount(manager: &Arc<LockManager>, disk: &Disk, node: u32) -> Self {
         Self::try_mount(manager, Box::new(disk.clone()), node).unwrap()
     }
 
-    fn try_mount(
-        manager: &Arc<LockManager>,
-        device: Box<dyn Device>,
-        node: usize,
-    ) -> Result<Self, OpenError> {
-        let locks = Arc::new(LockClient(Arc::clone(manager), node));
+    fn try_mount(manager: &Arc<LockManager>, device: Box<dyn Device>, node: u32) -> Result<Self, OpenError> {
+        let dlm = LockDlm::join(Box::new(manager.connect(node)), LOCKSPACE).unwrap();
         // Enforce quotas in all tests, although few of them set limits.
         let options = Options { quota: QuotaMode::On, ..Options::default() };
-        let fs = Arc::new(FileSystem::open_shared(device, &options, locks)?);
-        manager.state.lock().unwrap().nodes.insert(node, Arc::clone(&fs));
-        let theirs = Arc::clone(&fs);
-        std::thread::spawn(move || drop(theirs.run_demote_worker()));
+        let fs = FileSystem::open_shared(device, &options, dlm)?;
         let root = fs.root()?;
         Ok(Self { fs, root })
     }
@@ -88,22 +106,8 @@ fn close_and_fsck(disk: &Disk, nodes: impl IntoIterator<Item = Node>) {
     fsck(&image);
 }
 
-#[test]
-fn an_unmount_waits_for_a_demotion_in_progress() {
-    let (manager, disk) = (Arc::new(LockManager::default()), Disk::image("dlm-fresh"));
-    let [first, second] = [1, 2].map(|node| Node::mount(&manager, &disk, node));
-    let file = first.make(first.root, "file", FileType::Regular).unwrap();
-    assert_eq!(second.fs.lookup(second.root, b"file").unwrap(), file);
-    first.fs.write(file.ino, 0, b"text").unwrap();
-    manager.state.lock().unwrap().slow = Some(1);
-    assert_eq!(second.content(file.ino), b"text");
-    manager.state.lock().unwrap().slow = None;
-    close_and_fsck(&disk, [first, second]);
-}
-
-#[test]
-fn changes_are_visible_on_the_other_node() {
-    let (manager, disk) = (Arc::new(LockManager::default()), Disk::image("dlm-fresh"));
+fn changes_are_visible_on_the_other_node(has_kernel_peers: bool) {
+    let (manager, disk) = (LockManager::new(has_kernel_peers), Disk::image("dlm-fresh"));
     let [first, second] = [1, 2].map(|node| Node::mount(&manager, &disk, node));
     let file = first.make(first.root, "file", FileType::Regular).unwrap();
     assert_eq!(second.fs.lookup(second.root, b"file").unwrap(), file);
@@ -123,10 +127,9 @@ fn changes_are_visible_on_the_other_node() {
     close_and_fsck(&disk, [first, second]);
 }
 
-#[test]
-fn nodes_work_side_by_side() {
+fn nodes_work_side_by_side(has_kernel_peers: bool) {
     const LINES: usize = 200;
-    let (manager, disk) = (Arc::new(LockManager::default()), Disk::image("dlm-fresh"));
+    let (manager, disk) = (LockManager::new(has_kernel_peers), Disk::image("dlm-fresh"));
     let nodes = [1, 2].map(|node| Node::mount(&manager, &disk, node));
     let log = nodes[0].make(nodes[0].root, "log", FileType::Regular).unwrap().ino;
     std::thread::scope(|scope| {
@@ -172,26 +175,13 @@ fn nodes_work_side_by_side() {
     close_and_fsck(&disk, nodes);
 }
 
-#[test]
-fn recoveries_may_run_concurrently() {
-    let (manager, disk) = (Arc::new(LockManager::default()), Disk::image("dlm-fresh"));
-    let node = Node::mount(&manager, &disk, 1);
-    std::thread::scope(|scope| {
-        let recover = || (0..50).try_for_each(|_| node.fs.recover_journals());
-        let threads: Vec<_> = (0..4).map(|_| scope.spawn(recover)).collect();
-        threads.into_iter().for_each(|thread| thread.join().unwrap().unwrap());
-    });
-    close_and_fsck(&disk, [node]);
-}
-
 /// One of two GFS2 nodes fails after varying numbers of disk writes. The other must keep working and recover
 /// the failed node's journal.
-#[test]
-fn a_failed_node_is_recovered() {
+fn a_failed_node_is_recovered(has_kernel_peers: bool) {
     const TURNS: usize = 12;
     let fresh = Disk::image("dlm-fresh");
     let writes_of = |writes: i64| {
-        let (manager, disk) = (Arc::new(LockManager::default()), fresh.fork());
+        let (manager, disk) = (LockManager::new(has_kernel_peers), fresh.fork());
         let first = Node::mount(&manager, &disk, 1);
         let path = Arc::new(DiskPath { disk: disk.clone(), writes_left: AtomicI64::new(i64::MAX) });
         let second = Node::try_mount(&manager, Box::new(FailingDevice(Arc::clone(&path))), 2).unwrap();
@@ -203,7 +193,7 @@ fn a_failed_node_is_recovered() {
                     std::thread::sleep(Duration::from_micros(100));
                 }
                 if path.has_failed() {
-                    manager.fail_node(2, &first.fs);
+                    manager.fail_nodes(&[2]);
                 }
             });
             let dying = scope.spawn(|| {
@@ -248,7 +238,9 @@ fn a_failed_node_is_recovered() {
             let file = first.fs.lookup(first.root, name.as_bytes()).unwrap();
             assert!(first.content(file.ino) == vec![turn as u8; 9000], "{name} after {writes} writes");
         }
-        // Delete the unlinked inodes that the failed node left, as after any crash.
+        // A new glock is granted only after the recovery. Then delete the unlinked inodes that the failed node
+        // left, as after any crash.
+        first.make(first.root, "last", FileType::Regular).unwrap();
         while let Some(left) = first.fs.scan_next_rgrp_for_unlinked().unwrap() {
             left.into_iter().for_each(|ino| free(&first.fs, ino).unwrap());
         }
@@ -262,28 +254,28 @@ fn a_failed_node_is_recovered() {
     }
 }
 
+/// Beside kernel nodes, no node keeps the `statfs` glock.
 #[test]
 fn recovery_takes_over_a_glock_that_a_local_thread_waits_for() {
-    let (manager, disk) = (Arc::new(LockManager::default()), Disk::image("dlm-fresh"));
+    let (manager, disk) = (LockManager::new(false), Disk::image("dlm-fresh"));
     let [first, second] = [1, 2].map(|node| Node::mount(&manager, &disk, node));
     second.make(second.root, "file", FileType::Regular).unwrap();
     second.fs.exchange_statfs().and_then(|()| second.fs.sync()).unwrap();
     // Node 2 gets no more blocking callbacks, and keeps the `statfs` glock.
-    manager.state.lock().unwrap().nodes.remove(&2);
+    manager.state().deaf.insert(2);
     std::thread::scope(|scope| {
         let waiting = scope.spawn(|| first.fs.exchange_statfs().unwrap());
         std::thread::sleep(Duration::from_millis(100));
         assert!(!waiting.is_finished());
-        manager.fail_node(2, &first.fs);
+        manager.fail_nodes(&[2]);
     });
     assert_eq!(first.names(first.root), ["file"]);
     close_and_fsck(&disk, [first]);
 }
 
 /// Node 3, which last wrote the `statfs` file, fails while node 1 recovers node 2.
-#[test]
-fn another_node_fails_during_recovery() {
-    let (manager, disk) = (Arc::new(LockManager::default()), Disk::image("dlm-fresh"));
+fn another_node_fails_during_recovery(has_kernel_peers: bool) {
+    let (manager, disk) = (LockManager::new(has_kernel_peers), Disk::image("dlm-fresh"));
     let first = Node::mount(&manager, &disk, 1);
     while first.fs.add_journal(8, 1, 0).unwrap() < 3 {}
     let dying = [2, 3].map(|node| Node::mount(&manager, &disk, node));
@@ -294,27 +286,25 @@ fn another_node_fails_during_recovery() {
         node.fs.sync().unwrap();
     }
     dying[1].fs.exchange_statfs().and_then(|()| dying[1].fs.sync()).unwrap();
-    manager.state.lock().unwrap().fails_during_recovery = Some(3);
-    manager.fail_node(2, &first.fs);
-    assert_eq!(manager.state.lock().unwrap().failed, BTreeSet::from([2, 3]));
-    manager.fail_node(3, &first.fs);
+    manager.state().fails_during_recovery = Some(3);
+    manager.fail_nodes(&[2]);
     assert_eq!(first.names(first.root), ["0-0", "1-0", "1-1"]);
+    assert_eq!(manager.state().fails_during_recovery, None);
     close_and_fsck(&disk, [first]);
 }
 
 /// Tests that node 4 completes a journal recovery that node 1 began. The test is repeated with node 1 failing
 /// after each write of that recovery.
-#[test]
-fn an_interrupted_recovery_is_completed_by_another_node() {
+fn an_interrupted_recovery_is_completed_by_another_node(has_kernel_peers: bool) {
     let ready = {
-        let (manager, disk) = (Arc::new(LockManager::default()), Disk::image("dlm-fresh"));
+        let (manager, disk) = (LockManager::new(has_kernel_peers), Disk::image("dlm-fresh"));
         let node = Node::mount(&manager, &disk, 1);
         while node.fs.add_journal(8, 1, 0).unwrap() < 4 {}
         node.fs.close().unwrap();
         disk
     };
     for writes in 0.. {
-        let (manager, disk) = (Arc::new(LockManager::default()), ready.fork());
+        let (manager, disk) = (LockManager::new(has_kernel_peers), ready.fork());
         let path = Arc::new(DiskPath { disk: disk.clone(), writes_left: AtomicI64::new(i64::MAX) });
         let first = Node::try_mount(&manager, Box::new(FailingDevice(Arc::clone(&path))), 1).unwrap();
         let [second, third, fourth] = [2, 3, 4].map(|node| Node::mount(&manager, &disk, node));
@@ -325,27 +315,28 @@ fn an_interrupted_recovery_is_completed_by_another_node() {
             node.fs.sync().unwrap();
         }
         third.fs.exchange_statfs().and_then(|()| third.fs.sync()).unwrap();
-        manager.state.lock().unwrap().failed.extend([2, 3]);
+        manager.pause(4);
         path.writes_left.store(writes, Relaxed);
-        RECOVERS.set(true);
-        let is_done = first.fs.recover_journals().is_ok();
-        RECOVERS.set(false);
+        manager.fail_nodes(&[2, 3]);
+        // These need the failed nodes' glocks, and merge what node 1 has replayed.
+        let is_done = first.fs.attributes(first.root).and_then(|_| first.fs.close()).is_ok();
         path.writes_left.store(-1, Relaxed);
-        (1..=3).for_each(|gone| manager.fail_node(gone, &fourth.fs));
+        manager.fail_nodes(&[1]);
+        manager.resume(4);
         assert_eq!(fourth.names(fourth.root), ["0-0", "1-0", "1-1"], "after {writes} writes");
         close_and_fsck(&disk, [fourth]);
         if is_done {
-            assert!(writes > 10, "{writes}");
+            // Beside kernel nodes, releasing the `statfs` glock has left nothing to replay, only to merge.
+            assert!(writes > if has_kernel_peers { 5 } else { 10 }, "{writes}");
             return;
         }
     }
 }
 
 /// One node grows the file system while both write; the other can then use the new space.
-#[test]
-fn all_nodes_use_the_space_after_growth() {
+fn all_nodes_use_the_space_after_growth(has_kernel_peers: bool) {
     const MIB: usize = 30;
-    let (manager, disk) = (Arc::new(LockManager::default()), Disk::image("dlm-fresh").enlarged(100 << 20));
+    let (manager, disk) = (LockManager::new(has_kernel_peers), Disk::image("dlm-fresh").enlarged(100 << 20));
     let nodes = [1, 2].map(|node| Node::mount(&manager, &disk, node));
     let before = nodes[0].fs.statfs().unwrap();
     std::thread::scope(|scope| {
@@ -381,12 +372,11 @@ fn all_nodes_use_the_space_after_growth() {
 }
 
 /// A node mounts with a newly added journal and fails; a node that mounted earlier must recover it.
-#[test]
-fn a_further_node_gets_a_new_journal() {
-    let (manager, disk) = (Arc::new(LockManager::default()), Disk::image("dlm-fresh"));
+fn a_further_node_gets_a_new_journal(has_kernel_peers: bool) {
+    let (manager, disk) = (LockManager::new(has_kernel_peers), Disk::image("dlm-fresh"));
     let mut nodes = Vec::new();
     let journals = loop {
-        match Node::try_mount(&manager, Box::new(disk.clone()), nodes.len() + 1) {
+        match Node::try_mount(&manager, Box::new(disk.clone()), nodes.len() as u32 + 1) {
             Ok(node) => nodes.push(node),
             Err(OpenError::NoJournal { last, .. }) => break last as usize + 1,
             Err(why) => panic!("{why}"),
@@ -395,23 +385,21 @@ fn a_further_node_gets_a_new_journal() {
     assert_eq!(nodes.len(), journals);
     assert_eq!(nodes[0].fs.add_journal(8, 1, 0).unwrap() as usize, journals + 1);
     let path = Arc::new(DiskPath { disk: disk.clone(), writes_left: AtomicI64::new(i64::MAX) });
-    let further =
-        Node::try_mount(&manager, Box::new(FailingDevice(Arc::clone(&path))), journals + 1).unwrap();
+    let further = Node::try_mount(&manager, Box::new(FailingDevice(Arc::clone(&path))), 100).unwrap();
     let file = further.make(further.root, "file", FileType::Regular).unwrap().ino;
     further.fs.write(file, 0, b"synced").unwrap();
     further.fs.sync().unwrap();
     path.writes_left.store(-1, Relaxed);
-    manager.fail_node(journals + 1, &nodes[0].fs);
+    manager.fail_nodes(&[100]);
     assert_eq!(nodes[1].content(nodes[1].fs.lookup(nodes[1].root, b"file").unwrap().ino), b"synced");
     close_and_fsck(&disk, nodes);
 }
 
 /// A user's quota limit applies to the sum of allocations on all nodes.
-#[test]
-fn a_limit_holds_on_all_nodes() {
+fn a_limit_holds_on_all_nodes(has_kernel_peers: bool) {
     const USER: u32 = 4711;
     const LIMIT: u64 = 400;
-    let (manager, disk) = (Arc::new(LockManager::default()), Disk::image("dlm-fresh"));
+    let (manager, disk) = (LockManager::new(has_kernel_peers), Disk::image("dlm-fresh"));
     let nodes = [1, 2].map(|node| Node::mount(&manager, &disk, node));
     let id = QuotaId::User(USER);
     nodes[0].fs.set_quota_limits(id, LIMIT, 0).unwrap();
@@ -448,9 +436,8 @@ fn a_limit_holds_on_all_nodes() {
 }
 
 /// While one node has frozen the file system, no node writes to the disk, and all can read.
-#[test]
-fn a_freeze_applies_to_all_nodes() {
-    let (manager, disk) = (Arc::new(LockManager::default()), Disk::image("dlm-fresh"));
+fn a_freeze_applies_to_all_nodes(has_kernel_peers: bool) {
+    let (manager, disk) = (LockManager::new(has_kernel_peers), Disk::image("dlm-fresh"));
     let nodes = [1, 2].map(|node| Node::mount(&manager, &disk, node));
     let is_over = AtomicBool::new(false);
     std::thread::scope(|scope| {
@@ -493,12 +480,14 @@ fn a_freeze_applies_to_all_nodes() {
     close_and_fsck(&disk, nodes);
 }
 
-#[test]
-fn totals_survive_a_recovery_that_finds_nothing_to_replay() {
-    let (manager, disk) = (Arc::new(LockManager::default()), Disk::image("dlm-fresh"));
+fn totals_survive_a_recovery_that_finds_nothing_to_replay(has_kernel_peers: bool) {
+    let (manager, disk) = (LockManager::new(has_kernel_peers), Disk::image("dlm-fresh"));
     let node = Node::mount(&manager, &disk, 1);
+    let _idle = Node::mount(&manager, &disk, 2);
     node.make(node.root, "file", FileType::Regular).unwrap();
     node.fs.exchange_statfs().unwrap();
-    manager.fail_node(2, &node.fs);
+    manager.fail_nodes(&[2]);
+    // This needs new glocks, and so waits for the recovery.
+    node.make(node.root, "other", FileType::Regular).unwrap();
     close_and_fsck(&disk, [node]);
 }

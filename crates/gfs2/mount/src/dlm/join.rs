@@ -1,16 +1,13 @@
 //! Joins a file system's lockspace, after checking the cluster's name and quorum.
 
-use std::io::BufReader;
-use std::sync::mpsc::{Receiver, channel};
-use std::sync::{Arc, Condvar, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_api::dlm::{ClientEvent, ClientRequest};
 use cluster_api::{membership, resources};
-use control::{Client, frame};
-use gfs2_fs::{LockMode, LockModule, LockName};
+use control::Client;
+use gfs2_fs::LockDlm;
 
-use super::{DlmClient, DlmEvent, State};
+use super::DlmSocket;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -38,67 +35,37 @@ pub enum JoinError {
     MountedByOthers,
     #[error("cannot communicate with the cluster's lock manager: {0}")]
     Connection(#[from] control::ControlError),
-    #[error("the cluster's lock manager refused to join the lockspace")]
-    Refused,
+    #[error(transparent)]
+    Lockspace(#[from] gfs2_fs::JoinError),
 }
 
-impl DlmClient {
-    /// Joins the lockspace of the lock table `CLUSTER:NAME`, and returns the client and its event channel. If
-    /// there is no quorum or no lock manager yet, fails unless `waits` is given; then it reports the reason
-    /// through `waits` and blocks indefinitely.
-    pub fn join(
-        table: &str,
-        waits: Option<&dyn Fn(&str)>,
-    ) -> Result<(Arc<Self>, Receiver<DlmEvent>), JoinError> {
-        let (theirs, name) =
-            table.split_once(':').ok_or_else(|| JoinError::InvalidLockTable(table.to_owned()))?;
-        let mut daemon =
-            Client::connect(&cluster_conf::socket(), CONNECT_TIMEOUT).map_err(|_| JoinError::NoCluster)?;
-        let membership::Reply::Status(status) = daemon.call(&membership::Request::Status)? else {
-            return Err(JoinError::NoCluster);
-        };
-        if status.cluster != theirs {
-            return Err(JoinError::OtherCluster { theirs: theirs.to_owned(), ours: status.cluster });
-        }
-        if status.write_lease_ms.is_none() {
-            waits.ok_or(JoinError::NoQuorum)?("until the cluster has quorum on this node");
-        }
-        let mut writer = connect_to_lock_manager(waits)?.into_stream();
-        let mut reader = BufReader::new(writer.try_clone().map_err(|_| JoinError::NotRunning)?);
-        frame::send(&mut writer, "order", None, &ClientRequest::Join(name.to_owned()))?;
-        frame::send(&mut writer, "order", None, &ClientRequest::RequireRecovery)?;
-        let mut state = State::default();
-        let slot = loop {
-            match frame::decode("DLM event", &frame::receive(&mut reader, "DLM event", None)?)? {
-                ClientEvent::Joined { slot, .. } => break slot,
-                ClientEvent::WriteLease(until_ns) => state.lease_expiry_ns = until_ns,
-                // Mounting recovers all unused journals anyway.
-                ClientEvent::NodeFailed => {}
-                _ => return Err(JoinError::Refused),
-            }
-        };
-        let client = Arc::new(Self {
-            slot,
-            writer: Mutex::new(writer),
-            state: Mutex::new(state),
-            changed: Condvar::new(),
-        });
-        let (events, receiver) = channel();
-        let receiving = Arc::clone(&client);
-        std::thread::spawn(move || receiving.receive_events(reader, &events));
-        Ok((client, receiver))
+/// Joins the lockspace of the lock table `CLUSTER:NAME`. If
+/// there is no quorum or no lock manager yet, fails unless `waits` is given; then it reports the reason
+/// through `waits` and blocks indefinitely.
+pub fn join(table: &str, waits: Option<&dyn Fn(&str)>) -> Result<Arc<LockDlm>, JoinError> {
+    let (theirs, name) =
+        table.split_once(':').ok_or_else(|| JoinError::InvalidLockTable(table.to_owned()))?;
+    let mut daemon =
+        Client::connect(&cluster_conf::socket(), CONNECT_TIMEOUT).map_err(|_| JoinError::NoCluster)?;
+    let membership::Reply::Status(status) = daemon.call(&membership::Request::Status)? else {
+        return Err(JoinError::NoCluster);
+    };
+    if status.cluster != theirs {
+        return Err(JoinError::OtherCluster { theirs: theirs.to_owned(), ours: status.cluster });
     }
+    if status.write_lease_ms.is_none() {
+        waits.ok_or(JoinError::NoQuorum)?("until the cluster has quorum on this node");
+    }
+    let socket: DlmSocket =
+        DlmSocket::new(connect_to_lock_manager(waits)?.into_stream()).map_err(|_| JoinError::NotRunning)?;
+    Ok(LockDlm::join(Box::new(socket), name)?)
+}
 
-    /// Takes the live lock exclusively for a `lock_nolock` mount, which keeps other nodes from mounting until
-    /// this process exits. Does nothing if this node cannot join the lockspace.
-    pub fn exclude_others(table: &str) -> Result<(), JoinError> {
-        let Ok((client, _)) = Self::join(table, None) else { return Ok(()) };
-        // Other nodes need not recover this mount if it fails: it replays its own journal.
-        let is_exclusive = client
-            .send(&ClientRequest::MarkClean)
-            .and_then(|()| client.set_mode(LockName::LIVE, Some(LockMode::Exclusive), false));
-        if is_exclusive == Ok(false) { Err(JoinError::MountedByOthers) } else { Ok(()) }
-    }
+/// Keeps other nodes from mounting until this process exits, for a `lock_nolock` mount. Does nothing if this node
+/// cannot join the lockspace.
+pub fn exclude_others(table: &str) -> Result<(), JoinError> {
+    let is_refused: bool = join(table, None).is_ok_and(|dlm| dlm.exclude_other_nodes() == Ok(false));
+    if is_refused { Err(JoinError::MountedByOthers) } else { Ok(()) }
 }
 
 /// Connects to the local lock manager. If the cluster is configured to start it, as after a boot, and `waits`

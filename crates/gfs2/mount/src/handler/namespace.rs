@@ -29,13 +29,6 @@ impl Handler {
         }
     }
 
-    pub(super) fn forget(&self, ino: u64, times: u64) {
-        if self.fs.dec_lookup_count(ino, times) {
-            self.unlinked.add(ino);
-        }
-        self.unlinked.forgotten(ino);
-    }
-
     fn new_inode(
         &self,
         request: &Request<'_>,
@@ -81,7 +74,7 @@ impl Handler {
     pub(super) fn unlink(&self, dir: u64, name: &OsStr, is_directory: bool) -> Outcome {
         let (ino, was_last) = self.fs.unlink(dir, name.as_bytes(), is_directory).map_err(errno_of)?;
         if was_last {
-            self.unlinked.add(ino);
+            self.fs.add_unlinked(ino);
         }
         Ok(Answer::Done)
     }
@@ -94,7 +87,7 @@ impl Handler {
             _ => return Err(Errno::INVAL),
         };
         if let Some(replaced) = self.fs.rename(from, to, how).map_err(errno_of)? {
-            self.unlinked.add(replaced);
+            self.fs.add_unlinked(replaced);
         }
         Ok(Answer::Done)
     }

@@ -1,6 +1,6 @@
 //! The transitions that acquire a glock: for an operation, for recovery, for a deletion, and for a freeze.
 
-use std::time::Instant;
+use threads::Instant;
 
 use super::{Glock, GlockTable};
 use crate::glock::name::{LockKind, LockMode, LockName};
@@ -10,8 +10,6 @@ use crate::glock::name::{LockKind, LockMode, LockName};
 pub(in crate::glock) enum Acquire {
     /// The thread now holds the glock: a holder was added for it.
     Held,
-    /// This is the iopen glock of an inode that is being deleted, so the thread must give up.
-    BeingDeleted,
     /// The thread must wait for the glock to change, and try again.
     Wait,
     /// The thread must call `begin_promote` and ask the lock manager.
@@ -35,9 +33,6 @@ impl GlockTable {
     /// a holder on it.
     pub(in crate::glock) fn try_hold(&mut self, name: LockName, mode: LockMode, is_own: bool) -> Acquire {
         let glock: &mut Glock = self.glocks.entry(name).or_default();
-        if name.kind == LockKind::Iopen && (glock.is_async_pending || glock.is_demote_pending) {
-            return Acquire::BeingDeleted;
-        }
         let is_free: bool = !glock.is_changing && (is_own || !glock.is_demote_pending);
         if is_free && glock.mode >= Some(mode) {
             glock.holders += 1;
@@ -61,8 +56,8 @@ impl GlockTable {
         name: LockName,
         wanted: LockMode,
         granted: Option<LockMode>,
+        now: Instant,
     ) {
-        let now: Instant = Instant::now();
         let is_requested: bool = name.kind == LockKind::Inode && self.demote_requests.contains_key(&name);
         let glock: &mut Glock = self.changing(name);
         (glock.mode, glock.is_changing) = (granted, false);
@@ -72,6 +67,12 @@ impl GlockTable {
         } else if granted.is_none() {
             self.glocks.remove(&name);
         }
+    }
+
+    /// Keeps a glock that the caller holds until unmount.
+    pub(in crate::glock) fn pin(&mut self, name: LockName) {
+        let glock: &mut Glock = self.changing(name);
+        (glock.is_pinned, glock.is_demote_pending) = (true, false);
     }
 
     /// Reserves a glock for recovery. It stays marked as changing, which keeps all other threads from using it
@@ -89,7 +90,7 @@ impl GlockTable {
     /// the mode is not exclusive, ends the reservation and returns false.
     pub(in crate::glock) fn finish_reserve(&mut self, name: LockName, granted: Option<LockMode>) -> bool {
         let glock: &mut Glock = self.changing(name);
-        (glock.mode, glock.granted_at, glock.checked_at) = (granted, Some(Instant::now()), None);
+        (glock.mode, glock.granted_at, glock.checked_at) = (granted, None, None);
         let is_reserved: bool = granted == Some(LockMode::Exclusive);
         if !is_reserved {
             glock.is_changing = false;
@@ -104,45 +105,34 @@ impl GlockTable {
         }
     }
 
-    /// Adds a holder to an exclusive iopen glock, or prepares an asynchronous request for it. `Busy` means that
-    /// a request is outstanding already, or that this node still references the inode.
+    /// Adds a holder to an exclusive iopen glock, or prepares its promotion. `Busy` means that this node still
+    /// references the inode.
     pub(in crate::glock) fn try_hold_iopen(&mut self, name: LockName) -> Exclusive {
         let glock: &mut Glock = self.glocks.entry(name).or_default();
-        if glock.is_changing || glock.holders > 0 {
+        if glock.is_changing || glock.is_in_use() {
             return Exclusive::Busy;
         }
+        glock.is_delete_requested = false;
         if glock.mode == Some(LockMode::Exclusive) {
             glock.holders += 1;
-            return Exclusive::Held;
-        }
-        (glock.is_changing, glock.is_async_pending) = (true, true);
-        Exclusive::Request(glock.mode.take())
-    }
-
-    /// Records that the lock manager has granted an asynchronous exclusive request.
-    pub(in crate::glock) fn finish_async(&mut self, name: LockName) {
-        if let Some(glock) = self.glocks.get_mut(&name) {
-            glock.mode = Some(LockMode::Exclusive);
-            (glock.is_changing, glock.is_async_pending) = (false, false);
-        }
-    }
-
-    /// Adds the one holder of the freeze glock. `Busy` means that the file system is frozen already.
-    pub(in crate::glock) fn try_hold_freeze(&mut self) -> Exclusive {
-        let glock: Option<&mut Glock> = self.glocks.get_mut(&LockName::FREEZE);
-        let Some(glock) = glock.filter(|glock| !glock.is_changing && glock.holders == 0) else {
-            return Exclusive::Busy;
-        };
-        glock.holders = 1;
-        if glock.mode == Some(LockMode::Exclusive) {
-            // No other node has requested the glock since the previous freeze.
             return Exclusive::Held;
         }
         glock.is_changing = true;
         Exclusive::Request(glock.mode)
     }
 
-    /// Drops the holder of the freeze glock. Returns false if this node did not freeze the file system.
+    /// Marks the freeze glock as changing, and returns its mode. `Busy` means that some node has frozen the file
+    /// system, or is freezing it.
+    pub(in crate::glock) fn begin_freeze(&mut self) -> Exclusive {
+        let glock: &mut Glock = self.glocks.entry(LockName::FREEZE).or_default();
+        if glock.is_changing || glock.holders > 0 {
+            return Exclusive::Busy;
+        }
+        glock.is_changing = true;
+        Exclusive::Request(glock.mode)
+    }
+
+    /// Drops the holder of the freeze glock. Returns false if it has none.
     pub(in crate::glock) fn release_freeze(&mut self) -> bool {
         let glock: Option<&mut Glock> = self.glocks.get_mut(&LockName::FREEZE);
         let Some(glock) = glock.filter(|glock| !glock.is_changing && glock.holders > 0) else { return false };

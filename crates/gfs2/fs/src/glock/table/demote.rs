@@ -1,7 +1,9 @@
 //! The transitions that give up a glock: other nodes' requests, and the decision when to grant them.
 
 use std::cell::Cell;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use threads::Instant;
 
 use super::{Glock, GlockTable, IDLE_INODES_MAX, PageCacheState, USE_INTERVAL};
 use crate::glock::name::{LockKind, LockMode, LockName};
@@ -14,6 +16,8 @@ pub(in crate::glock) struct Demotion {
     pub mode: Option<LockMode>,
     /// The mode to keep, or `None` to release the glock.
     pub target: Option<LockMode>,
+    /// This is the iopen glock of an inode that another node has tried to delete, and may have given up on.
+    pub is_delete_requested: bool,
 }
 
 /// What the demote worker can do now about the glocks that other nodes have requested.
@@ -32,14 +36,15 @@ pub(in crate::glock) struct DemotePlan {
 impl GlockTable {
     /// Records that another node needs a glock in `mode`. Returns true for the iopen glock of an inode that
     /// this node still references.
-    pub(in crate::glock) fn request_demote(&mut self, name: LockName, mode: LockMode) -> bool {
+    pub(in crate::glock) fn request_demote(&mut self, name: LockName, mode: LockMode, now: Instant) -> bool {
+        let Some(glock) = self.glocks.get_mut(&name) else { return false };
         let wanted: &mut LockMode = self.demote_requests.entry(name).or_insert(mode);
         *wanted = mode.max(*wanted);
-        let Some(glock) = self.glocks.get_mut(&name) else { return false };
         if name.kind == LockKind::Inode && glock.checked_at.is_none() {
-            (glock.checked_at, glock.is_used) = (Some(Instant::now()), Cell::new(false));
+            (glock.checked_at, glock.is_used) = (Some(now), Cell::new(false));
         }
-        name.kind == LockKind::Iopen && glock.holders > 0
+        glock.is_delete_requested |= name.kind == LockKind::Iopen;
+        name.kind == LockKind::Iopen && glock.is_in_use()
     }
 
     /// If the kernel's page cache holds pages that this glock protects, queues a demote request for the
@@ -54,12 +59,14 @@ impl GlockTable {
 
     /// Advances every demote request as far as possible. Requests for glocks that still have holders stay
     /// queued, and close their glocks to new holders.
-    pub(in crate::glock) fn plan_demotions(&mut self) -> DemotePlan {
+    pub(in crate::glock) fn plan_demotions(&mut self, now: Instant) -> DemotePlan {
         self.expire_idle_inodes();
         let mut plan: DemotePlan = DemotePlan::default();
         self.demote_requests.retain(|name, mode| {
-            let Some(glock) = self.glocks.get_mut(name) else { return false };
-            if glock.poll_hold_time(Instant::now()) {
+            let Some(glock) = self.glocks.get_mut(name).filter(|glock| !glock.is_pinned) else {
+                return false;
+            };
+            if glock.poll_hold_time(now) {
                 plan.retry_after = Some(USE_INTERVAL);
                 return true;
             }
@@ -82,33 +89,25 @@ impl GlockTable {
                 plan.must_freeze = true;
                 return false;
             }
-            let waits: bool = glock.is_changing || glock.holders > 0;
-            glock.is_demote_pending = waits;
+            let waits: bool = glock.is_changing || glock.is_in_use();
+            // An iopen glock stays open to holders: a request for it may be stale, or meant for an earlier inode at
+            // that address, and no new holder can find an unlinked inode.
+            glock.is_demote_pending = waits && name.kind != LockKind::Iopen;
             if !waits && glock.mode > target {
-                plan.demotions.push(Demotion { name: *name, mode: glock.mode, target });
+                let is_delete_requested: bool = std::mem::take(&mut glock.is_delete_requested);
+                plan.demotions.push(Demotion { name: *name, mode: glock.mode, target, is_delete_requested });
                 glock.is_changing = true;
             }
             waits
         });
-        self.is_demoting = !plan.demotions.is_empty();
         plan
-    }
-
-    /// Records that the demotions of the latest [`DemotePlan`] are complete.
-    pub(in crate::glock) fn end_demotions(&mut self) {
-        self.is_demoting = false;
-    }
-
-    /// Whether demotions of the latest [`DemotePlan`] are still in progress.
-    pub(in crate::glock) fn is_demoting(&self) -> bool {
-        self.is_demoting
     }
 
     /// Queues the glocks of the oldest idle inodes for release, as if another node had requested them.
     fn expire_idle_inodes(&mut self) {
         while self.idle_inodes.len() > IDLE_INODES_MAX {
             let ino: u64 = self.idle_inodes.pop_front().expect("the queue is not empty");
-            if self.glocks.get(&LockName::iopen(ino)).is_some_and(|iopen| iopen.holders == 0) {
+            if self.glocks.get(&LockName::iopen(ino)).is_some_and(|iopen| !iopen.is_in_use()) {
                 self.demote_requests.extend(
                     [LockName::inode(ino), LockName::iopen(ino)].map(|name| (name, LockMode::Exclusive)),
                 );
@@ -116,12 +115,12 @@ impl GlockTable {
         }
     }
 
-    /// Starts to give up the iopen glock of a freed inode. Returns `None` if it is absent or changing already.
-    pub(in crate::glock) fn begin_release_iopen(&mut self, name: LockName) -> Option<Demotion> {
-        let glock: &mut Glock = self.glocks.get_mut(&name).filter(|glock| !glock.is_changing)?;
+    /// Starts to give up the exclusive iopen glock after a deletion, and drops the deletion's holder. Returns the
+    /// mode to keep: a new inode may have been created at that address already.
+    pub(in crate::glock) fn begin_release_iopen(&mut self, name: LockName) -> Option<LockMode> {
+        let glock: &mut Glock = self.changing(name);
+        glock.holders -= 1;
         glock.is_changing = true;
-        // A new inode may have been created at this address already, and be referenced on this node.
-        let target: Option<LockMode> = Some(LockMode::Shared).filter(|_| glock.holders > 0);
-        Some(Demotion { name, mode: glock.mode, target })
+        Some(LockMode::Shared).filter(|_| glock.is_in_use())
     }
 }

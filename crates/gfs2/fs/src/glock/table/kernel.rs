@@ -29,22 +29,34 @@ impl GlockTable {
         self.glocks.get_mut(&name).is_some_and(|glock| std::mem::take(&mut glock.is_cached_by_kernel))
     }
 
-    /// Counts one kernel lookup as a holder of the inode's iopen glock.
+    /// Counts one kernel lookup of an inode whose iopen glock the caller holds.
     pub(in crate::glock) fn add_lookup(&mut self, ino: u64) {
-        self.glocks.get_mut(&LockName::iopen(ino)).expect("the operation holds the iopen glock").holders += 1;
+        self.glocks.get_mut(&LockName::iopen(ino)).expect("the operation holds the iopen glock").lookups += 1;
     }
 
-    /// Drops `times` kernel lookups. Returns whether waiting threads must be woken, and whether the inode is now
-    /// unreferenced while another node is waiting to delete it.
-    pub(in crate::glock) fn remove_lookups(&mut self, ino: u64, times: u64) -> (bool, bool) {
-        let name: LockName = LockName::iopen(ino);
-        let mut has_waiters: bool = self.release_holders(name, times);
-        let is_unreferenced: bool = self.glocks.get(&name).is_some_and(|glock| glock.holders == 0);
-        if is_unreferenced {
+    /// Drops `times` kernel lookups. Returns whether waiting threads must be woken.
+    pub(in crate::glock) fn remove_lookups(&mut self, ino: u64, times: u64) -> bool {
+        let Some(glock) = self.glocks.get_mut(&LockName::iopen(ino)) else { return false };
+        glock.lookups = glock.lookups.saturating_sub(times);
+        if glock.lookups == 0 {
             self.idle_inodes.push_back(ino);
-            has_waiters |= self.idle_inodes.len() > IDLE_INODES_MAX;
         }
-        (has_waiters, is_unreferenced && self.demote_requests.contains_key(&name))
+        self.has_waiters() || self.idle_inodes.len() > IDLE_INODES_MAX
+    }
+
+    /// Drops all kernel lookups, and returns the inodes that other nodes have left this one to delete.
+    pub(in crate::glock) fn remove_all_lookups(&mut self) -> Vec<u64> {
+        self.glocks.values_mut().for_each(|glock| glock.lookups = 0);
+        self.glocks
+            .iter()
+            .filter(|(_, glock)| glock.is_delete_requested)
+            .map(|(name, _)| name.number)
+            .collect()
+    }
+
+    /// Returns whether the kernel references the inode.
+    pub fn has_lookups(&self, ino: u64) -> bool {
+        self.glocks.get(&LockName::iopen(ino)).is_some_and(|glock| glock.lookups > 0)
     }
 
     /// Counts an open file through which the inode's pages may be modified by a mapping.

@@ -1,151 +1,160 @@
-//! An in-process lock manager, which can fail a node.
+//! The real lock managers of several nodes in one process, with packets delivered at once.
 
-use std::cell::Cell;
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Condvar, Mutex};
-use std::time::Duration;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::{Arc, Mutex, MutexGuard};
 
-use gfs2_fs::{FileSystem, LockKind, LockMode, LockModule, LockName};
+use cluster_api::dlm::{ClientEvent, ClientRequest};
+use cluster_engine::dlm::{Manager, Output, changes};
+use gfs2_fs::{DlmConnection, LockKind};
 use rustix::io::Errno;
 
-/// An in-process lock manager shared by all test nodes.
-#[derive(Default)]
+pub const LOCKSPACE: &str = "fs";
+
+/// Each node has one client.
+const CLIENT: u64 = 1;
+
 pub struct LockManager {
-    pub state: Mutex<State>,
-    changed: Condvar,
+    has_kernel_peers: bool,
+    state: Mutex<State>,
 }
 
 #[derive(Default)]
 pub struct State {
-    holders: BTreeMap<LockName, BTreeMap<usize, LockMode>>,
-    /// The mounted nodes, which receive blocking callbacks.
-    pub nodes: BTreeMap<usize, Arc<FileSystem>>,
-    /// The numbers of the nodes that the test has made fail.
-    pub failed: BTreeSet<usize>,
-    /// A failed node's journal is being recovered.
-    is_recovering: bool,
-    /// A node that fails as soon as the recovering thread requests an inode glock.
-    pub fails_during_recovery: Option<usize>,
-    /// A node whose requests take effect at once, but return only after a delay.
-    pub slow: Option<usize>,
-    /// Requests in progress. A lock manager accepts only one at a time for each node and lock.
-    pending: BTreeSet<(usize, LockName)>,
+    nodes: BTreeMap<u32, (Manager, Option<Sender<ClientEvent>>)>,
+    /// Nodes that get no blocking callbacks, and so keep their glocks.
+    pub deaf: BTreeSet<u32>,
+    /// Nodes whose requests are held back.
+    paused: BTreeMap<u32, Vec<ClientRequest>>,
+    /// A node that fails as soon as another requests a journal lock or the mount lock.
+    pub fails_during_recovery: Option<u32>,
 }
 
 impl LockManager {
-    /// Fails the node `gone` and has `survivor` recover its journal before its locks are released.
-    pub fn fail_node(self: &Arc<Self>, gone: usize, survivor: &FileSystem) {
-        let mut state = self.state.lock().unwrap();
-        state.nodes.remove(&gone);
-        state.failed.insert(gone);
-        state.is_recovering = true;
-        drop(state);
-        RECOVERS.set(true);
-        survivor.recover_journals().unwrap();
-        RECOVERS.set(false);
-        let mut state = self.state.lock().unwrap();
-        for holders in state.holders.values_mut() {
-            holders.remove(&gone);
+    pub fn new(has_kernel_peers: bool) -> Arc<Self> {
+        Arc::new(Self { has_kernel_peers, state: Mutex::default() })
+    }
+
+    pub fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap()
+    }
+
+    pub fn connect(self: &Arc<Self>, node: u32) -> Connection {
+        let (events, receiver) = channel();
+        events.send(ClientEvent::WriteLease(u64::MAX)).unwrap();
+        let manager =
+            if self.has_kernel_peers { Manager::with_kernel_peers(node) } else { Manager::new(node) };
+        assert!(self.state().nodes.insert(node, (manager, Some(events))).is_none(), "node {node} exists");
+        Connection { manager: Arc::clone(self), node, events: Mutex::new(receiver) }
+    }
+
+    /// Removes nodes from the cluster, as after a power cut.
+    pub fn fail_nodes(&self, gone: &[u32]) {
+        self.state().fail_nodes(gone);
+    }
+
+    pub fn pause(&self, node: u32) {
+        self.state().paused.insert(node, Vec::new());
+    }
+
+    pub fn resume(&self, node: u32) {
+        let mut state = self.state();
+        for request in state.paused.remove(&node).unwrap() {
+            state.drive(node, |manager, out| manager.handle_request(CLIENT, request, out));
         }
-        state.is_recovering = false;
-        drop(state);
-        self.changed.notify_all();
     }
 }
 
-thread_local! {
-    /// Set while this thread recovers a journal, so that the test lock manager lets it take the locks of
-    /// failed nodes.
-    pub static RECOVERS: Cell<bool> = const { Cell::new(false) };
-}
-
-/// One node's connection to the in-process lock manager, with its node number.
-pub struct LockClient(pub Arc<LockManager>, pub usize);
-
-impl LockModule for LockClient {
-    fn journal_id(&self) -> u32 {
-        self.1 as u32 - 1
+impl State {
+    fn fail_nodes(&mut self, gone: &[u32]) {
+        self.nodes.retain(|node, _| !gone.contains(node));
+        for (manager, _) in self.nodes.values_mut() {
+            gone.iter().for_each(|node| manager.remove_node(*node));
+        }
+        self.settle();
     }
 
-    fn is_recovered(&self) -> bool {
-        RECOVERS.get() || !self.0.state.lock().unwrap().is_recovering
-    }
-
-    fn wait_for_recovery(&self) {
-        drop(self.0.changed.wait_while(self.0.state.lock().unwrap(), |state| state.is_recovering));
-    }
-
-    fn lock_async(&self, name: LockName) -> Result<(), Errno> {
-        let client = Self(Arc::clone(&self.0), self.1);
-        std::thread::spawn(move || {
-            while let Ok(is_granted) = client.set_mode(name, Some(LockMode::Exclusive), true) {
-                if is_granted {
-                    let node = client.0.state.lock().unwrap().nodes.get(&client.1).cloned();
-                    return node.into_iter().for_each(|node| node.lock_granted(name));
+    /// Applies `act` to one node's manager, and delivers everything that follows.
+    fn drive(&mut self, node: u32, act: impl FnOnce(&mut Manager, &mut Vec<Output>)) {
+        let Some((manager, _)) = self.nodes.get_mut(&node) else { return };
+        let mut out = Vec::new();
+        act(manager, &mut out);
+        let mut queue: VecDeque<_> = out.into_iter().map(|output| (node, output)).collect();
+        while let Some((from, output)) = queue.pop_front() {
+            match output {
+                Output::Packet(to, packet) => {
+                    let Some((manager, _)) = self.nodes.get_mut(&to) else { continue };
+                    let mut out = Vec::new();
+                    manager.receive(from, packet, &mut out);
+                    queue.extend(out.into_iter().map(|output| (to, output)));
                 }
-                client.wait_for_recovery();
+                Output::Event(_, ClientEvent::Refused(why)) => panic!("node {from}: {why}"),
+                Output::Event(_, ClientEvent::Blocking { .. }) if self.deaf.contains(&from) => {}
+                Output::Event(_, event) => {
+                    drop(self.nodes[&from].1.as_ref().map(|events| events.send(event)))
+                }
+                other => panic!("node {from}: {other:?}"),
             }
-        });
+        }
+    }
+
+    /// Plays the coordinator until the lockspace runs with the nodes that want it.
+    fn settle(&mut self) {
+        loop {
+            let reports = self
+                .nodes
+                .iter()
+                .filter_map(|(node, (manager, _))| Some((*node, manager.reports().remove(LOCKSPACE)?)));
+            let commands = changes(&reports.collect());
+            if commands.is_empty() && !self.nodes.values().any(|(manager, _)| manager.is_recovering()) {
+                return;
+            }
+            for (node, command) in commands {
+                self.drive(node, |manager, out| manager.apply_change(LOCKSPACE, command, out));
+            }
+            for node in self.nodes.keys().copied().collect::<Vec<_>>() {
+                self.drive(node, Manager::retry);
+            }
+        }
+    }
+}
+
+pub struct Connection {
+    manager: Arc<LockManager>,
+    node: u32,
+    events: Mutex<Receiver<ClientEvent>>,
+}
+
+impl DlmConnection for Connection {
+    fn send(&self, request: &ClientRequest) -> Result<(), Errno> {
+        let mut state = self.manager.state();
+        if let ClientRequest::Lock { name, .. } = request
+            && [LockKind::NonDisk, LockKind::Journal].map(|kind| b'0' + kind as u8).contains(&name[7])
+            && let Some(gone) = state.fails_during_recovery.take()
+        {
+            state.fail_nodes(&[gone]);
+        }
+        state.nodes.get(&self.node).and_then(|(_, events)| events.as_ref()).ok_or(Errno::SHUTDOWN)?;
+        if let Some(held_back) = state.paused.get_mut(&self.node) {
+            held_back.push(request.clone());
+            return Ok(());
+        }
+        state.drive(self.node, |manager, out| manager.handle_request(CLIENT, request.clone(), out));
+        if matches!(request, ClientRequest::Join(_)) {
+            state.settle();
+        }
         Ok(())
     }
 
-    fn set_mode(&self, name: LockName, mode: Option<LockMode>, waits: bool) -> Result<bool, Errno> {
-        let request = (self.1, name);
-        assert!(
-            self.0.state.lock().unwrap().pending.insert(request),
-            "{request:?} while another request for the lock is pending"
-        );
-        let is_slow = self.0.state.lock().unwrap().slow == Some(self.1);
-        let done = self.execute(name, mode, waits);
-        if is_slow {
-            std::thread::sleep(Duration::from_millis(300));
-        }
-        self.0.state.lock().unwrap().pending.remove(&request);
-        done
+    fn receive(&self) -> Option<ClientEvent> {
+        self.events.lock().unwrap().recv().ok()
     }
-}
 
-impl LockClient {
-    fn execute(&self, name: LockName, mode: Option<LockMode>, waits: bool) -> Result<bool, Errno> {
-        let Self(manager, node) = self;
-        let mut state = manager.state.lock().unwrap();
-        loop {
-            if state.failed.contains(node) {
-                return Err(Errno::SHUTDOWN);
-            }
-            if RECOVERS.get() && name.kind == LockKind::Inode {
-                let dead = state.fails_during_recovery.take();
-                state.failed.extend(dead);
-            }
-            let State { holders, nodes, failed, is_recovering, .. } = &mut *state;
-            let holders = holders.entry(name).or_default();
-            let conflicts = |(other, theirs): &(&usize, &LockMode)| {
-                *other != node
-                    && !(RECOVERS.get() && failed.contains(other))
-                    && mode.is_some_and(|mode| mode.max(**theirs) == LockMode::Exclusive)
-            };
-            let others: Vec<usize> = holders.iter().filter(conflicts).map(|(other, _)| *other).collect();
-            if others.is_empty() {
-                match mode {
-                    Some(mode) => drop(holders.insert(*node, mode)),
-                    None => drop(holders.remove(node)),
-                }
-                manager.changed.notify_all();
-                return Ok(true);
-            }
-            // A failure cancels the waiting requests, because recovery may need their glocks.
-            if !waits || *is_recovering && !RECOVERS.get() {
-                return Ok(false);
-            }
-            let mut blockers = Vec::new();
-            for other in others {
-                blockers.extend(nodes.get(&other).cloned());
-            }
-            drop(state);
-            blockers.iter().for_each(|node| node.request_demote(name, mode.unwrap()));
-            state = manager.state.lock().unwrap();
-            // Wait with a timeout, because a change while the mutex was released would be missed.
-            state = manager.changed.wait_timeout(state, Duration::from_millis(1)).unwrap().0;
+    fn close(&self) {
+        let mut state = self.manager.state();
+        if state.nodes.get_mut(&self.node).is_some_and(|(_, events)| events.take().is_some()) {
+            state.drive(self.node, |manager, out| manager.disconnect_client(CLIENT, out));
+            state.settle();
         }
     }
 }

@@ -1,19 +1,23 @@
 //! Holds back writes to the device while this node has no write lease.
 
 use std::io;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use block::Device;
 
-use super::{DlmClient, State};
+use super::{LockDlm, State};
 
 /// A device whose writes and discards block while this node has no valid write lease, so that it cannot write
 /// after other nodes have taken over its locks.
-pub struct LeasedDevice {
-    pub device: Box<dyn Device>,
-    /// The connection to the DLM, which supplies the write lease: this node's time-limited permission to
-    /// write to shared storage.
-    pub dlm: Arc<DlmClient>,
+pub(crate) struct LeasedDevice {
+    device: Box<dyn Device>,
+    dlm: Arc<LockDlm>,
+}
+
+impl LeasedDevice {
+    pub fn new(device: Box<dyn Device>, dlm: Arc<LockDlm>) -> Self {
+        Self { device, dlm }
+    }
 }
 
 impl Device for LeasedDevice {
@@ -48,22 +52,22 @@ impl Device for LeasedDevice {
     }
 }
 
-impl DlmClient {
+impl State {
+    fn has_lease(&self) -> bool {
+        self.lease_expiry_ns > threads::boottime_ns()
+    }
+}
+
+impl LockDlm {
     /// Returns whether this node is connected and has a valid write lease.
     pub fn may_write(&self) -> bool {
-        let state = self.state();
-        !state.is_disconnected && state.has_lease()
+        let state: threads::MutexGuard<'_, State> = self.state();
+        state.is_connected() && state.has_lease()
     }
 
     /// Blocks until this node has a valid write lease, or fails if it was evicted.
     fn wait_for_lease(&self) -> io::Result<()> {
-        let is_expired = |state: &mut State| !state.is_disconnected && !state.has_lease();
-        let waited =
-            self.changed.wait_while(self.state(), is_expired).unwrap_or_else(PoisonError::into_inner);
-        if waited.is_disconnected {
-            Err(io::Error::other("this node was evicted from the cluster and has lost its locks"))
-        } else {
-            Ok(())
-        }
+        self.wait_for(&self.lease_renewed, |state| state.has_lease().then_some(()))
+            .map_err(|_| io::Error::other("this node was evicted from the cluster and has lost its locks"))
     }
 }

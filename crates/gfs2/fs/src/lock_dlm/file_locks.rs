@@ -1,18 +1,23 @@
 //! Cluster-wide flock(2) and fcntl(2) locks for applications.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::sync::PoisonError;
+use std::time::Duration;
 
 use cluster_api::dlm::{ClientRequest, FileRange, Flags, LockResult, Mode, PlockOp, PlockResult};
-use gfs2_fs::{LockKind, LockName};
 use rustc_hash::FxHashMap;
 use rustix::io::Errno;
 
-use super::{DlmClient, EMPTY_LVB, State};
+use super::locks::{NewLock, Submitted};
+use super::{EMPTY_LVB, LockDlm};
+use crate::glock::name::{LockKind, LockName};
 
 /// Number of interrupted request IDs to remember; more than the server's threads can have received and not
 /// yet started.
 const INTERRUPTED_MAX: usize = 1000;
+
+/// The pauses between attempts at a flock(2) lock that must not wait. A kernel node keeps the lock cached after
+/// its application has unlocked it, and releases it only after the first attempt's blocking callback.
+const FLOCK_RETRY_DELAYS_MS: [u64; 6] = [1, 2, 4, 8, 16, 32];
 
 /// The flock(2) and POSIX locks that local applications hold or are waiting for.
 #[derive(Default)]
@@ -36,7 +41,7 @@ impl FileLocks {
     }
 }
 
-impl DlmClient {
+impl LockDlm {
     /// Sets or releases the flock(2) lock of `owner` on an inode, releasing any previous lock first. If
     /// `waits` is set, an interrupt of the FUSE request `request` cancels the wait.
     ///
@@ -50,33 +55,50 @@ impl DlmClient {
         waits: bool,
         request: u64,
     ) -> Result<(), Errno> {
-        let previous = self.state().file_locks.flocks.remove(&(ino, owner));
-        if let Some(lock) = previous {
-            self.request_and_wait(
-                lock,
-                &ClientRequest::Unlock { lock, flags: Flags::default(), lvb: EMPTY_LVB },
-            )?;
-        }
+        let previous: Option<u64> = self.state().file_locks.flocks.remove(&(ino, owner));
+        previous.map_or(Ok(()), |lock| self.unlock_flock(lock))?;
         let Some(mode) = wanted else { return Ok(()) };
-        let lock = self.next_id();
-        let name = LockName { kind: LockKind::Flock, number: ino }.to_bytes();
-        let flags = if waits { Flags::default() } else { Flags::NO_QUEUE };
-        self.send(&ClientRequest::Lock { lock, name, mode, flags, wants_bast: false })?;
-        if waits {
-            self.allow_interrupt(request, ClientRequest::Cancel(lock))?;
-        }
-        let result = self.wait_for_completion(lock)?;
-        let mut state = self.state();
-        state.file_locks.interruptible.remove(&request);
-        match result {
+        let name: LockName = LockName { kind: LockKind::Flock, number: ino };
+        let new: NewLock =
+            NewLock { lock: self.state().next_id(), name, mode, flags: Flags::default(), wants_bast: false };
+        match if waits { self.wait_for_flock(new, request)? } else { self.try_flock(new)? } {
             LockResult::Granted => {
-                state.file_locks.flocks.insert((ino, owner), lock);
+                self.state().file_locks.flocks.insert((ino, owner), new.lock);
                 Ok(())
             }
             LockResult::Busy => Err(Errno::AGAIN),
             LockResult::Cancelled => Err(Errno::INTR),
             _ => Err(Errno::IO),
         }
+    }
+
+    fn try_flock(&self, new: NewLock) -> Result<LockResult, Errno> {
+        let request: ClientRequest = new.request(Flags::NO_QUEUE.union(Flags::NO_QUEUE_BAST));
+        let mut delays_ms = FLOCK_RETRY_DELAYS_MS.into_iter().filter(|_| self.has_kernel_peers);
+        loop {
+            match (self.call(new.lock, &request)?.result, delays_ms.next()) {
+                (LockResult::Busy, Some(delay_ms)) => threads::sleep(Duration::from_millis(delay_ms)),
+                (result, _) => return Ok(result),
+            }
+        }
+    }
+
+    fn wait_for_flock(&self, new: NewLock, request: u64) -> Result<LockResult, Errno> {
+        let submitted: Submitted = self.submit(new)?;
+        if submitted == Submitted::Granted {
+            return Ok(LockResult::Granted);
+        }
+        self.allow_interrupt(request, ClientRequest::Cancel(new.lock))?;
+        let result: LockResult = self.wait_for_completion(new.lock)?.result;
+        self.state().file_locks.interruptible.remove(&request);
+        if result != LockResult::Granted && submitted == Submitted::Conversion {
+            self.unlock_flock(new.lock)?;
+        }
+        Ok(result)
+    }
+
+    fn unlock_flock(&self, lock: u64) -> Result<(), Errno> {
+        self.call(lock, &ClientRequest::Unlock { lock, flags: Flags::default(), lvb: EMPTY_LVB }).map(drop)
     }
 
     /// Tests, sets or releases a POSIX byte-range lock through the file handle `open_file`. An interrupt of
@@ -91,21 +113,18 @@ impl DlmClient {
         open_file: u64,
         request: u64,
     ) -> Result<PlockResult, Errno> {
-        let number = self.next_id();
+        let number: u64 = self.state().next_id();
         if matches!(op, PlockOp::Try | PlockOp::Wait) {
             self.state().file_locks.plock_owners.insert((range.file, range.owner, open_file));
         }
-        self.send(&ClientRequest::Plock { number, op, range })?;
+        self.connection.send(&ClientRequest::Plock { number, op, range })?;
         if op == PlockOp::Wait {
             self.allow_interrupt(request, ClientRequest::CancelPlock(number))?;
         }
-        let waiting = |state: &mut State| {
-            !state.is_disconnected && !state.file_locks.plock_results.contains_key(&number)
-        };
-        let waited = self.changed.wait_while(self.state(), waiting);
-        let mut state = waited.unwrap_or_else(PoisonError::into_inner);
-        state.file_locks.interruptible.remove(&request);
-        match state.file_locks.plock_results.remove(&number).ok_or(Errno::SHUTDOWN)? {
+        let result: PlockResult =
+            self.wait_for(&self.completed, |state| state.file_locks.plock_results.remove(&number))?;
+        self.state().file_locks.interruptible.remove(&request);
+        match result {
             PlockResult::Cancelled => Err(Errno::INTR),
             result => Ok(result),
         }
@@ -144,20 +163,17 @@ impl DlmClient {
         Ok(())
     }
 
-    fn next_id(&self) -> u64 {
-        let mut state = self.state();
-        state.last_id += 1;
-        state.last_id
-    }
-
     /// Registers how to cancel a lock request that was just sent, and cancels it at once if its FUSE request
     /// is already interrupted.
     fn allow_interrupt(&self, request: u64, cancel: ClientRequest) -> Result<(), Errno> {
         let mut state = self.state();
         let is_interrupted = state.file_locks.interrupted.contains(&request);
-        state.file_locks.interruptible.insert(request, cancel.clone());
-        drop(state);
-        if is_interrupted { self.send(&cancel) } else { Ok(()) }
+        if is_interrupted {
+            drop(state);
+            return self.connection.send(&cancel);
+        }
+        state.file_locks.interruptible.insert(request, cancel);
+        Ok(())
     }
 
     /// Handles a FUSE INTERRUPT: cancels the lock wait of `request`, or remembers the ID in case that wait
@@ -169,9 +185,9 @@ impl DlmClient {
         if file_locks.interrupted.len() > INTERRUPTED_MAX {
             file_locks.interrupted.pop_front();
         }
-        let cancel = file_locks.interruptible.get(&request).cloned();
+        let cancel = file_locks.interruptible.remove(&request);
         drop(state);
         // If sending fails, the connection has ended, which wakes all waiters anyway.
-        let _ = cancel.map(|cancel| self.send(&cancel));
+        let _ = cancel.map(|cancel| self.connection.send(&cancel));
     }
 }

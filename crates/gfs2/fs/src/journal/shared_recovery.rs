@@ -1,0 +1,243 @@
+//! Recovers the journals of failed nodes on a shared mount.
+//!
+//! A journal is recovered in two steps: it is replayed under its journal lock, and its statfs changes are merged
+//! under the `statfs` glock. How a node learns that all replays are done depends on its peers:
+//!
+//! - Beside kernel nodes, from the control lock. The merge follows once glocks are unblocked, because a kernel
+//!   node does not release a glock that it was granted during recovery.
+//! - Otherwise each node tries all journals itself, under the mount lock, as nodes of the first release do.
+
+use std::sync::{Arc, PoisonError};
+
+use gfs2_format::log::{LogHeader, UNMOUNT};
+use threads::{Mutex, MutexGuard};
+
+use crate::error::Error;
+use crate::file_system::FileSystem;
+use crate::glock::holder::RecoveryHolder;
+use crate::glock::name::{LockMode, LockName};
+use crate::lock_dlm::LockDlm;
+use crate::lock_dlm::control::CONTROL_POLL_INTERVAL;
+use crate::lock_dlm::recovery::PendingRecovery;
+use crate::mount::error::OpenError;
+use crate::mount::system_files::{NodeFiles, SystemFiles};
+
+/// The journals that this node has replayed but not yet merged, with their newest log headers.
+///
+/// Invariant: this node holds their journal locks. The mutex also serializes all use of other nodes' journal
+/// locks, which belong to the node and not to a thread.
+#[derive(Default)]
+pub(crate) struct ReplayedJournals(Mutex<Vec<(NodeFiles, LogHeader)>>);
+
+impl ReplayedJournals {
+    fn lock(&self) -> MutexGuard<'_, Vec<(NodeFiles, LogHeader)>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl FileSystem {
+    /// Starts the thread that recovers journals after each change of members, and then unblocks glocks.
+    pub(crate) fn start_recovery_thread(self: &Arc<Self>, dlm: &Arc<LockDlm>) {
+        let dlm: Arc<LockDlm> = Arc::clone(dlm);
+        self.spawn("gfs2-control", move |fs| {
+            while let Ok(recovery) = dlm.next_recovery() {
+                let recovered: Result<(), OpenError> = if dlm.has_kernel_peers() {
+                    fs.recover_through_control_lock(&dlm, &recovery)
+                } else {
+                    fs.recover_under_mount_lock(&dlm, &recovery, false).map(|()| fs.rescan_for_unlinked())
+                };
+                recovered.map_err(|why| fs.recovery_failed(why))?;
+            }
+            Ok(())
+        });
+    }
+
+    /// Recovers every unused journal, and unblocks glocks. With `takes_own`, also locks and recovers this node's.
+    pub(crate) fn recover_under_mount_lock(
+        &self,
+        dlm: &LockDlm,
+        recovery: &PendingRecovery,
+        takes_own: bool,
+    ) -> Result<(), OpenError> {
+        // While a node holds the mount lock, a journal that it cannot lock is in use, not in recovery.
+        dlm.lock(LockName::MOUNT, LockMode::Exclusive)?;
+        let files: SystemFiles = self.current_system_files()?;
+        // Lock `statfs` before examining the journals. If a failed node held it, that node's journal is
+        // replayed below, and no later failure can affect the file.
+        let statfs: RecoveryHolder<'_> = self.acquire_for_recovery(dlm, LockName::inode(files.statfs))?;
+        if takes_own {
+            self.take_own_journal(dlm, &files)?;
+        }
+        self.replay_unused_journals(dlm, &files)?;
+        self.merge_under_statfs_glock(dlm, files.statfs)?;
+        drop(statfs);
+        dlm.unlock(LockName::MOUNT)?;
+        dlm.end_recovery(recovery);
+        Ok(())
+    }
+
+    /// Replays the journals that the control lock lists, and unblocks glocks once it lists none
+    /// (`gfs2_control_func`). Returns early if the members change again.
+    fn recover_through_control_lock(
+        self: &Arc<Self>,
+        dlm: &LockDlm,
+        recovery: &PendingRecovery,
+    ) -> Result<(), OpenError> {
+        // Begin before taking the control lock. A kernel node that gets to a journal first merges its statfs
+        // changes without the glock, which can lose another node's.
+        let mut listed: Vec<u32> = recovery.departed();
+        let mut has_departures: bool = false;
+        while dlm.is_current(recovery) {
+            has_departures |= !listed.is_empty();
+            let recovered: Vec<u32> = self.replay_listed_journals(dlm, &listed)?;
+            let lvb = dlm.update_control(|lvb| recovery.update(lvb, &recovered))?;
+            if lvb.is_recovered_at(recovery.generation()) {
+                dlm.end_recovery(recovery);
+                break;
+            }
+            listed = lvb.journals().filter(|_| lvb.generation() == recovery.generation()).collect();
+            threads::sleep(CONTROL_POLL_INTERVAL);
+        }
+        if has_departures {
+            self.spawn("gfs2-recovery", Self::recover_in_background);
+        }
+        Ok(())
+    }
+
+    /// Completes all recoveries that no other node is working on, including those that a failed node had begun,
+    /// and looks for the unlinked inodes that failed nodes left.
+    pub(crate) fn recover_in_background(self: &Arc<Self>) -> Result<(), Error> {
+        let Some(dlm) = self.cluster.dlm().filter(|_| !self.cluster.is_spectator()) else { return Ok(()) };
+        self.merge_replayed_journals()?;
+        self.current_system_files()
+            .and_then(|files| self.replay_unused_journals(dlm, &files))
+            .map_err(|why| self.recovery_failed(why))?;
+        self.merge_replayed_journals()?;
+        self.rescan_for_unlinked();
+        Ok(())
+    }
+
+    /// Locks this node's journal until unmount, and replays it if its previous user failed.
+    pub(crate) fn take_own_journal(&self, dlm: &LockDlm, files: &SystemFiles) -> Result<(), OpenError> {
+        let own: &NodeFiles = files.node(dlm.journal_id())?;
+        dlm.lock(LockName::journal(own.journal.jid), LockMode::Exclusive)?;
+        self.replay_locked_journal(own, &mut self.replayed.lock()).map(drop)
+    }
+
+    /// Replays every other journal that no node has locked.
+    pub(crate) fn replay_unused_journals(&self, dlm: &LockDlm, files: &SystemFiles) -> Result<(), OpenError> {
+        files.nodes.iter().try_for_each(|node| self.try_replay(dlm, node).map(drop))
+    }
+
+    /// Returns those of the journals `listed` that have nothing left to replay.
+    fn replay_listed_journals(&self, dlm: &LockDlm, listed: &[u32]) -> Result<Vec<u32>, OpenError> {
+        if listed.is_empty() || self.cluster.is_spectator() {
+            return Ok(Vec::new());
+        }
+        let files: SystemFiles = self.current_system_files()?;
+        let mut recovered: Vec<u32> = Vec::new();
+        for jid in listed {
+            // A node whose slot has no journal cannot have mounted.
+            if files.nodes.get(*jid as usize).map_or(Ok(true), |node| self.try_replay(dlm, node))? {
+                recovered.push(*jid);
+            }
+        }
+        Ok(recovered)
+    }
+
+    /// Replays another node's journal if it is dirty. Returns false if a node has it locked.
+    fn try_replay(&self, dlm: &LockDlm, node: &NodeFiles) -> Result<bool, OpenError> {
+        let jid: u32 = node.journal.jid;
+        let mut replayed: MutexGuard<'_, Vec<(NodeFiles, LogHeader)>> = self.replayed.lock();
+        if jid == dlm.journal_id() || replayed.iter().any(|(node, _)| node.journal.jid == jid) {
+            return Ok(true);
+        }
+        if !dlm.try_lock(LockName::journal(jid), LockMode::Exclusive)? {
+            return Ok(false);
+        }
+        if !self.replay_locked_journal(node, &mut replayed)? {
+            dlm.unlock(LockName::journal(jid))?;
+        }
+        Ok(true)
+    }
+
+    /// Replays a journal and adds it to `replayed`, unless it is clean. Returns whether it was dirty.
+    fn replay_locked_journal(
+        &self,
+        node: &NodeFiles,
+        replayed: &mut Vec<(NodeFiles, LogHeader)>,
+    ) -> Result<bool, OpenError> {
+        let last: LogHeader = self.replay(node, self.cluster.is_spectator())?;
+        let is_dirty: bool = last.flags.get() & UNMOUNT == 0;
+        if is_dirty {
+            replayed.push((node.clone(), node.journal.mark_replayed(&*self.device, &last)?));
+        }
+        Ok(is_dirty)
+    }
+
+    /// Beside kernel nodes, merges the statfs changes of the journals that this node has replayed, and marks them
+    /// clean. Waits until glocks are unblocked.
+    pub(crate) fn merge_replayed_journals(&self) -> Result<(), Error> {
+        let Some(dlm) = self.cluster.dlm().filter(|dlm| dlm.has_kernel_peers()) else { return Ok(()) };
+        if self.replayed.lock().is_empty() {
+            return Ok(());
+        }
+        let statfs: u64 = self.core()?.system_inodes.statfs;
+        let holder: RecoveryHolder<'_> = self.acquire_for_recovery(dlm, LockName::inode(statfs))?;
+        self.merge_under_statfs_glock(dlm, statfs).map_err(|why| self.recovery_failed(why))?;
+        drop(holder);
+        self.release_statfs_glock();
+        Ok(())
+    }
+
+    fn merge_under_statfs_glock(&self, dlm: &LockDlm, statfs: u64) -> Result<(), OpenError> {
+        let mut replayed: MutexGuard<'_, Vec<(NodeFiles, LogHeader)>> = self.replayed.lock();
+        if replayed.is_empty() {
+            return Ok(());
+        }
+        // The merge bypasses the cache and the journal, which may have this node's changes of the file.
+        self.flush_and_checkpoint()?;
+        self.core()?.evict(statfs);
+        self.sort_for_recovery(&mut replayed, statfs)?;
+        for (node, last) in replayed.drain(..) {
+            self.finish_recovery(&node, statfs, &last)?;
+            if node.journal.jid != dlm.journal_id() {
+                dlm.unlock(LockName::journal(node.journal.jid))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Blocks until every journal is clean. All running nodes must be frozen.
+    pub(crate) fn wait_for_clean_journals(&self, dlm: &LockDlm) -> Result<(), Error> {
+        dlm.wait_for_recovery().map_err(|errno| self.lock_module_failed(errno))?;
+        for node in self.current_system_files().map_err(|why| self.recovery_failed(why))?.nodes {
+            while node
+                .journal
+                .find_head(&*self.device)
+                .map_err(|why| self.recovery_failed(why.into()))?
+                .flags
+                .get()
+                & UNMOUNT
+                == 0
+            {
+                self.check_not_withdrawn()?;
+                threads::sleep(CONTROL_POLL_INTERVAL);
+            }
+        }
+        Ok(())
+    }
+
+    /// A failed node may have used a journal that was added after this node mounted.
+    fn current_system_files(&self) -> Result<SystemFiles, OpenError> {
+        let master: u64 = self.core()?.system_inodes.master;
+        self.read_system_files(master)
+    }
+
+    fn recovery_failed(&self, why: OpenError) -> Error {
+        match why {
+            OpenError::LockModule(errno) => self.lock_module_failed(errno),
+            why => self.withdraw(why.to_string()),
+        }
+    }
+}

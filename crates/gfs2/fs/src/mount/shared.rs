@@ -1,0 +1,100 @@
+//! Mounting as one node of a cluster.
+
+use std::sync::Arc;
+
+use block::Device;
+use gfs2_format::log::LogHeader;
+use gfs2_format::{Geometry, Superblock};
+use threads::MutexGuard;
+
+use super::error::OpenError;
+use super::options::Options;
+use super::superblock::read_superblock;
+use super::system_files::{NodeFiles, SystemFiles};
+use crate::file_system::FileSystem;
+use crate::glock::cluster::Cluster;
+use crate::glock::name::{LockMode, LockName};
+use crate::lock_dlm::LockDlm;
+use crate::lock_dlm::control::Mounter;
+use crate::lock_dlm::lease::LeasedDevice;
+use crate::transaction::state::Core;
+
+impl FileSystem {
+    /// Mounts the file system as a member of the lockspace `dlm`, once the journals of failed nodes are
+    /// recovered. Starts the threads for demotions and recovery, which run until `close`.
+    ///
+    /// # Errors
+    /// If the device, the file system, the options or the lock manager do not allow the mount. The node has then
+    /// left the lockspace.
+    pub fn open_shared(
+        device: Box<dyn Device>,
+        options: &Options,
+        dlm: Arc<LockDlm>,
+    ) -> Result<Arc<Self>, OpenError> {
+        Self::mount_shared(device, options, &dlm).inspect_err(|_| dlm.leave(false))
+    }
+
+    fn mount_shared(
+        device: Box<dyn Device>,
+        options: &Options,
+        dlm: &Arc<LockDlm>,
+    ) -> Result<Arc<Self>, OpenError> {
+        let superblock: Superblock = read_superblock(&*device)?;
+        if !dlm.try_lock(LockName::LIVE, LockMode::Shared)? {
+            return Err(OpenError::MountedNolock);
+        }
+        let device: Arc<LeasedDevice> = Arc::new(LeasedDevice::new(device, Arc::clone(dlm)));
+        let mut fs: Self = Self::new(device, Geometry::new(superblock.block_size()), options.memory_bytes);
+        fs.cluster = Cluster::new(Arc::clone(dlm), options.spectator);
+        let fs: Arc<Self> = Arc::new(fs);
+        let master: u64 = superblock.master_dir.addr.get();
+        let statfs: u64 = fs.read_system_files(master)?.statfs;
+        let mut core: MutexGuard<'_, Core> = fs.core()?;
+        (core.system_inodes.master, core.system_inodes.statfs) = (master, statfs);
+        core.enable_glocks();
+        drop(core);
+        fs.start_glock_threads(dlm);
+        if dlm.has_kernel_peers() {
+            fs.recover_beside_kernel_nodes(dlm, master)?;
+        } else {
+            fs.hold_freeze_glock(dlm)?;
+            fs.recover_under_mount_lock(dlm, &dlm.next_recovery()?, true)?;
+            fs.start_recovery_thread(dlm);
+        }
+        let files: SystemFiles = fs.read_system_files(master)?;
+        let own: &NodeFiles = files.node(dlm.journal_id())?;
+        fs.pin_inode_glock(own.statfs_change)?;
+        fs.pin_inode_glock(own.quota_change)?;
+        fs.load_statfs(&files, own)?;
+        if !options.spectator {
+            let head: LogHeader = own.journal.find_head(&*fs.device)?;
+            fs.start_journal(own, &head)?;
+        }
+        fs.core()?.rgrps.set_node_share(dlm.journal_id(), files.nodes.len());
+        fs.finish_open(&superblock, &files, options)?;
+        fs.release_freeze_glock(&mut *fs.core()?)?;
+        Ok(fs)
+    }
+
+    /// Takes the freeze glock and this node's journal, after all journals are recovered.
+    fn recover_beside_kernel_nodes(
+        self: &Arc<Self>,
+        dlm: &Arc<LockDlm>,
+        master: u64,
+    ) -> Result<(), OpenError> {
+        let mounter: Mounter = dlm.begin_mount(self.cluster.is_spectator())?;
+        let files: SystemFiles = self.read_system_files(master)?;
+        if mounter == Mounter::First {
+            self.take_own_journal(dlm, &files)?;
+            self.replay_unused_journals(dlm, &files)?;
+            dlm.end_first_mount(self.cluster.is_spectator())?;
+        }
+        // Other nodes rely on this one for the control lock from here on, however long the mount waits.
+        self.start_recovery_thread(dlm);
+        self.hold_freeze_glock(dlm)?;
+        if mounter == Mounter::Later {
+            self.take_own_journal(dlm, &self.read_system_files(master)?)?;
+        }
+        Ok(self.merge_replayed_journals()?)
+    }
+}

@@ -1,0 +1,234 @@
+//! Deferred deletion of unlinked inodes. An inode may still be open, so it is freed only after the kernel has
+//! sent its last FORGET, and by the last node that references it.
+
+use std::collections::BTreeMap;
+use std::sync::PoisonError;
+use std::time::Duration;
+
+use rustc_hash::FxHashSet;
+use threads::{Condvar, Instant, Mutex, MutexGuard};
+
+use crate::error::Error;
+use crate::file_system::FileSystem;
+
+/// The pause between scanning two resource groups for unlinked inodes left by an earlier mount or a failed
+/// node.
+const SCAN_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The pauses between attempts to delete an inode that another node references. That node has it cached at
+/// first; if it has it open, it deletes the inode itself after the last close.
+const RETRY_DELAYS: [Duration; 3] =
+    [Duration::from_millis(10), Duration::from_millis(100), Duration::from_secs(1)];
+
+/// How long a node leaves a deletion to the node that asked for the iopen glock, before it checks on it.
+const VERIFY_DELAY: Duration = Duration::from_millis(500);
+
+/// How long an unmount may scan for unlinked inodes and wait for other nodes to release them.
+const UNMOUNT_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// The inodes that this node may have to delete. One thread runs `run_delete_worker`.
+#[derive(Debug, Default)]
+pub(crate) struct UnlinkedInodes {
+    state: Mutex<State>,
+    changed: Condvar,
+    /// Held during each deletion, so that `delete_all_unlinked` leaves none in progress.
+    deleting: Mutex<()>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// Unlinked inodes that wait for a FORGET.
+    referenced: FxHashSet<u64>,
+    /// Inodes to examine, by the time when that is due, with the number of attempts so far.
+    queue: BTreeMap<(Instant, u64), usize>,
+    /// When the next resource group is to be scanned, or `None` if all are.
+    next_scan: Option<Instant>,
+    worker: Worker,
+}
+
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+enum Worker {
+    #[default]
+    Running,
+    Stopping,
+    Stopped,
+}
+
+enum Task {
+    Examine { ino: u64, attempts: usize },
+    Scan,
+}
+
+impl UnlinkedInodes {
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn change(&self, change: impl FnOnce(&mut State)) {
+        change(&mut self.state());
+        self.changed.notify_all();
+    }
+
+    fn examine_after(&self, delay: Duration, ino: u64, attempts: usize) {
+        self.change(|state| {
+            state.queue.insert((Instant::now() + delay, ino), attempts);
+        });
+    }
+
+    /// Takes over the deletion of an inode, in case the node that asked for its iopen glock has given up.
+    pub fn verify_later(&self, ino: u64) {
+        self.examine_after(VERIFY_DELAY, ino, 0);
+    }
+
+    fn scan_later(&self) {
+        self.change(|state| state.next_scan = Some(Instant::now() + SCAN_INTERVAL));
+    }
+
+    /// Blocks until a task is due. Returns `None` once the worker is to stop.
+    fn next_task(&self) -> Option<Task> {
+        let mut state: MutexGuard<'_, State> = self.state();
+        while state.worker == Worker::Running {
+            let now: Instant = Instant::now();
+            if let Some(entry) = state.queue.first_entry().filter(|entry| entry.key().0 <= now) {
+                let ((_, ino), attempts) = entry.remove_entry();
+                return Some(Task::Examine { ino, attempts });
+            }
+            if state.next_scan.take_if(|due| *due <= now).is_some() {
+                return Some(Task::Scan);
+            }
+            let next: Option<Instant> =
+                state.queue.keys().next().map(|(due, _)| *due).into_iter().chain(state.next_scan).min();
+            state = match next {
+                Some(due) => {
+                    self.changed
+                        .wait_timeout(state, due.duration_since(now))
+                        .unwrap_or_else(PoisonError::into_inner)
+                        .0
+                }
+                None => self.changed.wait(state).unwrap_or_else(PoisonError::into_inner),
+            };
+        }
+        None
+    }
+}
+
+impl FileSystem {
+    /// Records an inode that has lost its last link, to be deleted when the kernel forgets it.
+    pub fn add_unlinked(&self, ino: u64) {
+        self.unlinked.state().referenced.insert(ino);
+    }
+
+    /// Handles a FUSE FORGET of `times` lookups.
+    pub fn forget(&self, ino: u64, times: u64) {
+        self.dec_lookup_count(ino, times);
+        let is_unlinked: bool = self.unlinked.state().referenced.contains(&ino);
+        if is_unlinked {
+            self.unlinked.examine_after(Duration::ZERO, ino, 0);
+        }
+    }
+
+    /// Deletes unlinked inodes, including those left by earlier mounts and failed nodes, until
+    /// `stop_delete_worker`. Needs a dedicated thread. `is_known` asks the kernel whether it references an inode.
+    pub fn run_delete_worker(&self, is_known: impl Fn(u64) -> bool) {
+        self.unlinked.scan_later();
+        while let Some(task) = self.unlinked.next_task() {
+            match task {
+                Task::Examine { ino, attempts } => self.examine(ino, attempts, &is_known),
+                Task::Scan => {
+                    let Ok(Some(found)) = self.scan_next_rgrp_for_unlinked() else { continue };
+                    found.into_iter().for_each(|ino| self.examine(ino, 0, &is_known));
+                    self.unlinked.scan_later();
+                }
+            }
+        }
+        self.delete_before_unmount();
+        self.unlinked.change(|state| state.worker = Worker::Stopped);
+    }
+
+    /// Stops the delete worker on unmount, and waits until it has deleted all remaining inodes.
+    pub fn stop_delete_worker(&self) {
+        self.unlinked.change(|state| {
+            if state.worker == Worker::Running {
+                state.worker = Worker::Stopping;
+            }
+        });
+        drop(
+            self.unlinked.changed.wait_while(self.unlinked.state(), |state| state.worker != Worker::Stopped),
+        );
+    }
+
+    /// Deletes all recorded inodes at once. The caller must ensure that none of them is open on this node.
+    /// Returns those that other nodes reference.
+    pub fn delete_all_unlinked(&self) -> Vec<u64> {
+        let _deleting: MutexGuard<'_, ()> =
+            self.unlinked.deleting.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state: MutexGuard<'_, State> = self.unlinked.state();
+        let mut all: Vec<u64> = std::mem::take(&mut state.queue).into_keys().map(|(_, ino)| ino).collect();
+        all.extend(state.referenced.drain());
+        drop(state);
+        all.retain(|ino| !self.try_delete(*ino));
+        all
+    }
+
+    /// Starts a new scan of all resource groups, because a failed node may have left unlinked inodes.
+    pub(crate) fn rescan_for_unlinked(&self) {
+        self.core_unchecked().rgrps.restart_unlinked_scan();
+        self.unlinked.scan_later();
+    }
+
+    fn examine(&self, ino: u64, attempts: usize, is_known: impl Fn(u64) -> bool) {
+        // Add the inode before asking the kernel, so that a concurrent FORGET is not missed.
+        self.add_unlinked(ino);
+        let has_lookups: Option<bool> =
+            self.core_unchecked().glocks.as_ref().map(|glocks| glocks.has_lookups(ino));
+        if has_lookups.unwrap_or_else(|| is_known(ino)) {
+            return;
+        }
+        let _deleting: MutexGuard<'_, ()> =
+            self.unlinked.deleting.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_due: bool = self.unlinked.state().referenced.remove(&ino);
+        if is_due
+            && !self.try_delete(ino)
+            && let Some(delay) = RETRY_DELAYS.get(attempts)
+        {
+            self.unlinked.examine_after(*delay, ino, attempts + 1);
+        }
+    }
+
+    fn delete_before_unmount(&self) {
+        // A deletion would wait for the thaw. The next mount's scan finds the inodes.
+        if self.is_frozen() {
+            return;
+        }
+        self.clear_lookup_counts().into_iter().for_each(|ino| self.add_unlinked(ino));
+        let mut left: Vec<u64> = self.delete_all_unlinked();
+        let deadline: Instant = Instant::now() + UNMOUNT_TIMEOUT;
+        // A node may have failed just before the unmount.
+        while Instant::now() < deadline
+            && let Ok(Some(found)) = self.scan_next_rgrp_for_unlinked()
+        {
+            left.extend(found.into_iter().filter(|ino| !self.try_delete(*ino)));
+        }
+        loop {
+            // The demote worker may have added inodes meanwhile.
+            left.into_iter().for_each(|ino| self.add_unlinked(ino));
+            left = self.delete_all_unlinked();
+            if left.is_empty() || Instant::now() >= deadline {
+                return;
+            }
+            threads::sleep(UNMOUNT_TIMEOUT / 100);
+        }
+    }
+
+    /// Returns false if another attempt may succeed.
+    fn try_delete(&self, ino: u64) -> bool {
+        match self.delete_unlinked(ino) {
+            Ok(is_done) => is_done,
+            Err(Error::Refused(rustix::io::Errno::ROFS)) => true,
+            Err(why) => {
+                tracing::warn!(ino, %why, "cannot delete an unlinked inode; the next mount will free its space");
+                true
+            }
+        }
+    }
+}
