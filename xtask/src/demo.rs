@@ -1,5 +1,6 @@
 //! `cargo xtask demo`: runs a part of the tutorial in a new lab, cuts one server's power, and shows the recovery.
 //!
+//! `demo migrate` needs kernel nodes, which a lab does not have, so the `interop` program runs it.
 //! The demo uses the same build as the tests.
 
 mod lab;
@@ -21,8 +22,7 @@ use crate::workspace::{Profile, Workspace};
 
 use lab::Lab;
 use screen::Screen;
-pub use story::Plot;
-use story::Story;
+use story::{Plot, Story};
 use timeline::Timeline;
 
 /// The devices that the lab needs, each with the advice to print if it cannot be opened.
@@ -40,15 +40,47 @@ const SPEED_NOTE: &str =
 /// How many lines of each daemon's log are shown after a failure.
 const LOG_LINES: u32 = 15;
 
-/// Runs `cargo xtask demo`, which builds the setup that `plot` selects in containers and shows it recovering
-/// from a power cut. Prints the reason and returns false if the demo cannot run on this machine, is
+/// What `cargo xtask demo` shows.
+#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+pub enum Demo {
+    /// One server mounts a DRBD device and loses power; the other takes over
+    Mirror,
+    /// Both servers mount GFS2 on DRBD; one loses power, is fenced, and comes back
+    Gfs2,
+    /// Web heads serve from a GlusterFS volume; under load it grows, and a server loses power
+    Gluster,
+    /// Three servers move from the kernel's GFS2 to Lockstep and back, one at a time, under load
+    Migrate,
+}
+
+/// Runs `cargo xtask demo`. Prints the reason and returns false if the demo cannot run on this machine, is
 /// interrupted, or fails a check. `keep` leaves the containers running. The environment variable `LOCKSTEP`
 /// selects an existing binary.
-pub fn run(workspace: &Workspace, plot: Plot, keep: bool) -> anyhow::Result<bool> {
+pub fn run(workspace: &Workspace, demo: Demo, keep: bool) -> anyhow::Result<bool> {
     if let Some(obstacle) = obstacle() {
         println!("{obstacle}");
         return Ok(false);
     }
+    match demo {
+        Demo::Mirror => run_in_lab(workspace, Plot::Mirror, keep),
+        Demo::Gfs2 => run_in_lab(workspace, Plot::Gfs2, keep),
+        Demo::Gluster => run_in_lab(workspace, Plot::Gluster, keep),
+        Demo::Migrate if keep => anyhow::bail!("`demo migrate` has no --keep: its servers end with it"),
+        Demo::Migrate => migrate(workspace),
+    }
+}
+
+fn migrate(workspace: &Workspace) -> anyhow::Result<bool> {
+    if !setup::quietly("interop-gfs2-mixed")? {
+        println!("The demo needs the packages above.");
+        return Ok(false);
+    }
+    let programs: PathBuf = workspace.build_programs(&["interop", "lockstep"], Profile::Dev)?;
+    process::succeeds(Command::new(programs.join("interop")).arg("migrate"))
+}
+
+/// Builds the setup that `plot` selects in containers, and shows it recovering from a power cut.
+fn run_in_lab(workspace: &Workspace, plot: Plot, keep: bool) -> anyhow::Result<bool> {
     let needs = match plot {
         Plot::Mirror => "demo",
         Plot::Gfs2 => "demo-gfs2",

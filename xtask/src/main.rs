@@ -42,11 +42,11 @@ enum Command {
         #[arg(long)]
         list: bool,
     },
-    /// Run the tutorial's setup in containers, and show it recovering from a power cut
+    /// Run the tutorial's setup in containers, and show it recovering from a power cut; or show a migration
     Demo {
         /// Which storage setup to demonstrate
-        #[arg(value_enum, default_value_t = demo::Plot::Mirror)]
-        plot: demo::Plot,
+        #[arg(value_enum, default_value_t = demo::Demo::Mirror)]
+        plot: demo::Demo,
         /// Leave the servers running, and print how to log in
         #[arg(long)]
         keep: bool,

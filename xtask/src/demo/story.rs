@@ -10,7 +10,6 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail, ensure};
-use clap::ValueEnum;
 
 use crate::demo::lab::Lab;
 use crate::demo::proc_drbd::Device;
@@ -28,14 +27,11 @@ const POLL: Duration = Duration::from_millis(100);
 /// Without a terminal, a progress line is printed every this many tenths of a percent.
 const BAR_STEP_PERMILLE: u32 = 200;
 
-/// The scenario that the demo shows.
-#[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
+/// The part of the tutorial that the demo shows.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Plot {
-    /// One server mounts a DRBD device and loses power; the other takes over
     Mirror,
-    /// Both servers mount GFS2 on DRBD; one loses power, is fenced, and comes back
     Gfs2,
-    /// Web heads serve from a GlusterFS volume; under load it grows, and a server loses power
     Gluster,
 }
 

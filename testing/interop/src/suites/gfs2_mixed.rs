@@ -8,6 +8,7 @@ mod capture;
 mod cluster;
 mod coherence;
 mod configuration;
+mod daemons;
 mod failures;
 mod file_locks;
 mod job;
@@ -104,6 +105,9 @@ const SCENARIOS: &[Scenario<Stage>] = &[
     scenario!("grown-by-us", PAIR, |cluster| administration::grow(cluster, OURS, THE_KERNEL)),
     scenario!("frozen-by-the-kernel", PAIR, |cluster| administration::freeze(cluster, THE_KERNEL, OURS)),
     scenario!("frozen-by-us", PAIR, |cluster| administration::freeze(cluster, OURS, THE_KERNEL)),
+    scenario!("plock-ownership-is-refused", PAIR, |cluster| mounts::refused(cluster, THE_KERNEL, OURS)),
+    scenario!("our-worker-is-killed", PAIR, |cluster| daemons::worker_killed(cluster, OURS)),
+    scenario!("our-mount-is-upgraded", PAIR, |cluster| daemons::upgraded(cluster, OURS)),
     scenario!(
         "the-kernel-of-two-loses-power",
         PAIR,
@@ -118,6 +122,7 @@ const SCENARIOS: &[Scenario<Stage>] = &[
     scenario!("ours-of-three-loses-power", TWO_KERNELS, |cluster| failures::power_cut(cluster, 1)),
     scenario!("a-kernel-of-three-loses-power", TWO_KERNELS, |cluster| failures::power_cut(cluster, 3)),
     scenario!("a-kernel-dies-holding-file-locks", TWO_KERNELS, file_locks::holder_dies),
+    scenario!("our-lock-manager-is-killed", TWO_KERNELS, failures::lock_manager_killed),
     scenario!("a-kernel-is-cut-off", TWO_KERNELS, failures::cut_off),
     scenario!("a-kernel-dies-while-recovering", TWO_KERNELS, failures::second_cut),
     scenario!("we-mount-first-after-a-blackout", TWO_KERNELS, failures::blackout),
@@ -126,10 +131,12 @@ const SCENARIOS: &[Scenario<Stage>] = &[
     scenario!("journal-added-by-the-kernel", TWO_OF_OURS, administration::add_journal),
     scenario!("one-of-ours-loses-power", TWO_OF_OURS, |cluster| failures::power_cut(cluster, 3)),
     scenario!("ours-dies-holding-file-locks", TWO_OF_OURS, file_locks::holder_dies),
+    scenario!("the-kernels-dlm_controld-is-killed", TWO_OF_OURS, failures::lock_manager_killed),
     scenario!("ours-is-cut-off", TWO_OF_OURS, failures::cut_off),
     scenario!("ours-dies-while-recovering", TWO_OF_OURS, failures::second_cut),
     scenario!("the-kernel-mounts-first-after-a-blackout", TWO_OF_OURS, failures::blackout),
-    scenario!("rolling-migration", migration::LAYOUT, migration::there_and_back),
+    scenario!("rolling-migration-in-place", migration::LAYOUT, migration::in_place),
+    scenario!("rolling-migration-by-replacement", migration::LAYOUT, migration::by_replacement),
 ];
 
 /// Runs the selected scenarios of the `gfs2-mixed` suite, and returns whether all passed.
@@ -148,7 +155,7 @@ pub fn demonstrate() -> anyhow::Result<()> {
     }
     let mut stage = Stage::new(Rack::new(Segment::enter()?, None, true)?);
     println!("{}", migration::INTRODUCTION);
-    stage.run("rolling-migration", migration::LAYOUT, migration::there_and_back)?;
+    stage.run("demo", migration::LAYOUT, migration::in_place)?;
     println!("No node was fenced, no kernel logged a fault, and fsck.gfs2 -n has nothing to report.");
     Ok(())
 }

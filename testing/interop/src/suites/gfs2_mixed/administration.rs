@@ -6,7 +6,7 @@ use anyhow::{Context, ensure};
 
 use super::cluster::{Cluster, OPTIONS};
 use super::job::Job;
-use super::services::mount;
+use super::services::{mount, unmount};
 use super::space::{PROMPT_STATFS, Usage, await_usage};
 use super::workload::{COHERENT, Workload};
 use crate::gfs2_fsck::{self, STATFS};
@@ -29,8 +29,8 @@ pub fn grow(cluster: &mut Cluster, actor: usize, other: usize) -> anyhow::Result
     actor.run(&format!("{LARGE}-2")).map(drop)
 }
 
-/// Node 3 finds no journal until node 1 has added one. When it then loses power, the others must replay a
-/// journal that did not exist when they mounted.
+/// Node 3 finds no journal until node 1 has added one. When it then loses power, the others must replay
+/// that journal, which did not exist when Lockstep mounted.
 pub fn add_journal(cluster: &mut Cluster) -> anyhow::Result<()> {
     let [actor, second, third] = [1, 2, 3].map(|id| cluster.node(id));
     cluster.format(256, 2)?;
@@ -38,6 +38,11 @@ pub fn add_journal(cluster: &mut Cluster) -> anyhow::Result<()> {
     mount(&second, OPTIONS)?;
     ensure!(mount(&third, OPTIONS).is_err(), "three nodes have mounted a file system with two journals");
     actor.run("gfs2_jadd -j 1 -J 32 $top")?;
+    // The kernel reads the list of journals only when it mounts, and waits forever if an unknown one fails.
+    for node in [&actor, &second].into_iter().filter(|node| node.is_kernel()) {
+        unmount(node)?;
+        mount(node, OPTIONS)?;
+    }
     mount(&third, OPTIONS)?;
     third.run("mkdir $top/new; seq 1000 >$top/new/file; sync $top/new/file $top/new $top")?;
     cluster.cut_power(3)?;

@@ -12,8 +12,8 @@ use tempfile::TempDir;
 
 use super::capture::Capture;
 use super::configuration::{self, CLUSTER, FILE_SYSTEM};
-use super::job::{OFTEN, wait_for};
-use super::node::{Implementation, Node, PATIENCE, Site};
+use super::job::wait_for;
+use super::node::{Implementation, Node, PATIENCE, Site, TOP};
 use super::power_switch::PowerSwitch;
 use super::transcript::Transcript;
 use super::{logs, services};
@@ -51,10 +51,6 @@ impl Rack {
 
     fn storage() -> PathBuf {
         Path::new(LOGS).join("storage")
-    }
-
-    fn resolve(&self, wanted: Implementation) -> Implementation {
-        self.all_nodes.unwrap_or(wanted)
     }
 }
 
@@ -103,7 +99,7 @@ impl Cluster {
         let running = self.seats.iter().map(|seat| seat.as_ref().filter(|node| node.is_on()));
         running
             .map(|node| node.map(|node| node.implementation()))
-            .eq(layout.iter().map(|wanted| Some(self.rack.resolve(*wanted))))
+            .eq(layout.iter().map(|wanted| Some(self.resolve(*wanted))))
     }
 
     /// Boots a node in each of the given seats, whose former nodes must be off, and starts its Corosync.
@@ -114,7 +110,7 @@ impl Cluster {
                 ensure!(!former.is_on(), "{former} is still running");
             }
             self.boots += 1;
-            let implementation = self.rack.resolve(*implementation);
+            let implementation = self.resolve(*implementation);
             let shelf = format!("{}-{}-{implementation}", self.boots, configuration::name(*id));
             plans.push((*id, implementation, self.directory.path().join(shelf)));
         }
@@ -157,6 +153,11 @@ impl Cluster {
     /// The nodes that have power.
     pub fn nodes(&self) -> Vec<Arc<Node>> {
         self.seats.iter().flatten().filter(|node| node.is_on()).cloned().collect()
+    }
+
+    /// The implementation that runs where a scenario asks for `wanted`.
+    pub fn resolve(&self, wanted: Implementation) -> Implementation {
+        self.rack.all_nodes.unwrap_or(wanted)
     }
 
     pub fn disk(&self) -> &Path {
@@ -275,13 +276,11 @@ impl Cluster {
         Ok(())
     }
 
-    /// Unmounts the file system wherever it is mounted, and waits until Lockstep's daemons have exited.
+    /// Unmounts the file system wherever it is mounted.
     pub fn unmount_all(&self) -> anyhow::Result<()> {
-        self.on_all(|node| {
-            node.run("if grep -q \" $top \" /proc/mounts; then umount $top; fi")?;
-            wait_for(&format!("the mount's daemon on {node} to exit"), OFTEN * 5, || {
-                Ok(node.is_kernel() || node.run("fuser $disk 2>/dev/null || true")?.is_empty())
-            })
+        self.on_all(|node| match node.run(&format!("grep -c ' {TOP} ' /proc/mounts || true"))?.as_str() {
+            "0" => Ok(()),
+            _ => services::unmount(node),
         })
         .map(drop)
     }

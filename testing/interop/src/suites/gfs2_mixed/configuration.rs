@@ -16,7 +16,7 @@ pub fn address(id: usize) -> String {
     format!("172.16.16.{id}")
 }
 
-/// A script that writes corosync.conf and dlm.conf for a cluster of `nodes` nodes, and the fence agent.
+/// A script that writes corosync.conf, dlm.conf and log.conf for a cluster of `nodes` nodes, and the fence agent.
 ///
 /// The token survives a busy host. `post_join_delay` is the time that all nodes have to start `dlm_controld`
 /// before startup fencing.
@@ -33,7 +33,8 @@ pub fn script(nodes: usize) -> String {
     let two_node = u8::from(nodes == 2);
     let agent = power_switch::agent();
     format!(
-        "mkdir -p /etc/corosync /etc/dlm
+        "mkdir -p /etc/corosync /etc/dlm /etc/lockstep
+echo LOCKSTEP_LOG_TARGET=file >/etc/lockstep/log.conf
 cat >/etc/corosync/corosync.conf <<'END'
 totem {{
   version: 2

@@ -12,7 +12,7 @@ use super::cluster::{Cluster, OPTIONS};
 use super::job::{Job, OFTEN, wait_for};
 use super::logs;
 use super::node::Node;
-use super::services::{mount, shut_down, unmount};
+use super::services::mount;
 use super::workload::Workload;
 
 /// The operations that each worker must complete before and after a failure.
@@ -62,6 +62,16 @@ pub fn power_cut(cluster: &mut Cluster, victim: usize) -> anyhow::Result<()> {
 /// Node 3 loses its network under load. It can write to the disk until it is fenced.
 pub fn cut_off(cluster: &mut Cluster) -> anyhow::Result<()> {
     fails_under_load(cluster, 3, Cluster::isolate)
+}
+
+/// The `dlm_controld` of node 1 is killed under load. The node stays in Corosync's membership until it is
+/// fenced.
+pub fn lock_manager_killed(cluster: &mut Cluster) -> anyhow::Result<()> {
+    fails_under_load(cluster, 1, |cluster, id| {
+        cluster.expect_failure(id);
+        // The delay lets the script return before the node is fenced.
+        Job::start(&cluster.node(id), "sleep 1; kill -KILL $(cat /run/dlm_controld.job)").map(drop)
+    })
 }
 
 /// The survivors must fence the victim, keep what it had synced, and see no error. Then it joins them again.
@@ -126,10 +136,8 @@ fn recovery_progress(node: &Node) -> anyhow::Result<u64> {
     if node.is_kernel() {
         return Ok(logs::console(node.shelf()).matches("Looking at journal").count() as u64);
     }
-    // The sectors read, in units of 64 KiB, which is more than the periodic syncs read.
-    let statistics =
-        fs::read_to_string(format!("/sys/block/{}/stat", node.disk().trim_start_matches("/dev/")))?;
-    Ok(statistics.split_whitespace().nth(2).context("a disk's statistics")?.parse::<u64>()? / 128)
+    // The periodic syncs read less than this unit.
+    Ok(node.disk_statistics()?.sectors_read / 128)
 }
 
 /// All nodes lose power under load, and only the nodes 1 and 2 come back. They must fence the third at
@@ -160,7 +168,7 @@ pub fn blackout(cluster: &mut Cluster) -> anyhow::Result<()> {
     workload.check().map(drop)
 }
 
-/// A kernel node withdraws, and asks `other` to replay its journal. It can then mount again.
+/// A kernel node withdraws, and asks `other` to replay its journal. It mounts again after a reboot.
 pub fn withdraw(cluster: &mut Cluster, kernel: usize, other: usize) -> anyhow::Result<()> {
     let (kernel, other) = (cluster.node(kernel), cluster.node(other));
     ensure!(kernel.is_kernel(), "only a kernel node can be told to withdraw");
@@ -168,7 +176,7 @@ pub fn withdraw(cluster: &mut Cluster, kernel: usize, other: usize) -> anyhow::R
     other.run("echo before >$top/other")?;
     kernel.run("mkdir $top/d; for n in $(seq 20); do echo $n >$top/d/$n; done; sync $top/d/* $top/d $top")?;
     cluster.check_nodes()?;
-    cluster.excuse_logs(kernel.id());
+    cluster.nodes().iter().filter(|node| node.is_kernel()).for_each(|node| cluster.excuse_logs(node.id()));
     // The second command stands in for udev's helper.
     kernel.run("cd /sys/fs/gfs2/$table; echo 1 >lock_module/withdraw; echo 1 >withdraw")?;
     let console = logs::console(kernel.shelf());
@@ -177,8 +185,9 @@ pub fn withdraw(cluster: &mut Cluster, kernel: usize, other: usize) -> anyhow::R
         "{other} has not replayed the journal of {kernel}"
     );
     other.expect("cat $top/d/* | wc -l; echo after >>$top/other; rm $top/d/1", "20")?;
-    unmount(&kernel)?;
-    shut_down(&kernel)?;
+    // Linux 6.1 hangs in the unmount after a withdraw, also among kernel nodes.
+    cluster.cut_power(kernel.id())?;
+    cluster.await_fencing(kernel.id())?;
     cluster
         .rejoin(kernel.id(), kernel.implementation())?
         .expect("cat $top/other; ls $top/d | wc -l", "before\nafter\n19")

@@ -1,25 +1,56 @@
 //! The rolling procedure of docs/takeover.md, from three kernel nodes to three of Lockstep's and back.
 
-use super::cluster::Cluster;
+use std::sync::Arc;
+
+use super::cluster::{Cluster, OPTIONS};
 use super::node::Implementation::{self, Kernel, Lockstep};
-use super::node::TOP;
-use super::services::{shut_down, unmount};
+use super::node::{Node, TOP};
+use super::services::{mount, shut_down, start_dlm, stop_dlm, unmount};
 use super::workload::{COHERENT, Workload};
 
 pub const LAYOUT: &[Implementation] = &[Kernel, Kernel, Kernel];
 
 pub const INTRODUCTION: &str = "\
-Three servers share one disk, with Corosync, dlm_controld, fencing and the kernel's GFS2. They move to Lockstep
-one at a time, and back, while the other two keep working on the same files.
-Here a server with the kernel's GFS2 is a User Mode Linux machine, and one with Lockstep is a container. So a
-server changes sides by booting again, where a real one runs `lockstep links` (see docs/takeover.md).";
+Three servers in User Mode Linux share one disk, with Corosync, dlm_controld, fencing and the kernel's GFS2.
+They move to Lockstep one at a time, and back, while the other two keep working on the same files.
+They have no systemd and no package: the lines in brackets stand for the commands of docs/takeover.md.";
 
 /// The operations that every worker must complete at each stage.
 const OPERATIONS: usize = 60;
 
+/// Makes a node that has nothing mounted run another implementation, and returns it.
+type Change = fn(&mut Cluster, usize, Implementation) -> anyhow::Result<Arc<Node>>;
+
+/// Each machine keeps running, and so does its Corosync.
+pub fn in_place(cluster: &mut Cluster) -> anyhow::Result<()> {
+    there_and_back(cluster, |cluster, id, implementation| {
+        let node = cluster.node(id);
+        let show = |line: &str| cluster.transcript().show(&format!("node{id}# [{line}]"));
+        show("systemctl stop dlm");
+        stop_dlm(&node)?;
+        show(&format!(
+            "lockstep links {} dlm gfs2",
+            if implementation == Kernel { "disable" } else { "enable" }
+        ));
+        node.switch_to(cluster.resolve(implementation))?;
+        show("systemctl start dlm");
+        start_dlm(&node, "")?;
+        Ok(node)
+    })
+}
+
+/// Each machine leaves the cluster, and another takes its name and address.
+pub fn by_replacement(cluster: &mut Cluster) -> anyhow::Result<()> {
+    there_and_back(cluster, |cluster, id, implementation| {
+        shut_down(&cluster.node(id))?;
+        cluster.start(&[(id, implementation)])?;
+        Ok(cluster.node(id))
+    })
+}
+
 /// No worker may see an error, and their history must be linearizable from the first mount to the last. Each
 /// node that joins also verifies a tree that the previous one has changed, and changes it further.
-pub fn there_and_back(cluster: &mut Cluster) -> anyhow::Result<()> {
+fn there_and_back(cluster: &mut Cluster, change: Change) -> anyhow::Result<()> {
     let churn =
         |turn: usize| format!("mkdir -p $top/tree; $interop tree churn $top/tree --seed 80 --from {turn}");
     cluster.transcript().show("\n== Three kernel nodes");
@@ -27,6 +58,7 @@ pub fn there_and_back(cluster: &mut Cluster) -> anyhow::Result<()> {
     cluster.node(1).run(&churn(0))?;
     let mut workload = Workload::start(&cluster.nodes(), COHERENT)?;
     workload.advance(OPERATIONS)?;
+    cluster.transcript().show(&workload.progress()?);
     let steps =
         [Lockstep, Kernel].into_iter().flat_map(|implementation| [1, 2, 3].map(|id| (id, implementation)));
     for (turn, (id, implementation)) in (1..).zip(steps) {
@@ -34,10 +66,9 @@ pub fn there_and_back(cluster: &mut Cluster) -> anyhow::Result<()> {
         cluster.transcript().show(&format!("\n== node{id} moves {target}"));
         workload.leave(id)?;
         unmount(&cluster.node(id))?;
-        shut_down(&cluster.node(id))?;
-        workload.advance(OPERATIONS)?;
-        let node = cluster.rejoin(id, implementation)?;
-        node.typed(&format!("findmnt --noheadings --output SOURCE,FSTYPE {}", TOP))?;
+        let node = change(cluster, id, implementation)?;
+        mount(&node, OPTIONS)?;
+        node.typed(&format!("findmnt --noheadings --output SOURCE,FSTYPE {TOP}"))?;
         workload.join(&node)?;
         node.run(&churn(turn))?;
         workload.advance(OPERATIONS)?;

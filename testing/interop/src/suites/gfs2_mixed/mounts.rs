@@ -1,8 +1,11 @@
 //! Nodes mount and unmount in every order.
 
+use anyhow::ensure;
+
 use super::cluster::{Cluster, OPTIONS};
 use super::coherence::both_ways;
-use super::services::{mount, unmount};
+use super::job::Job;
+use super::services::{mount, start_dlm, stop_dlm, unmount};
 
 /// Either node is the first to mount, and the first to leave. It then joins the other again.
 pub fn either_first(cluster: &mut Cluster) -> anyhow::Result<()> {
@@ -34,4 +37,29 @@ pub fn at_once(cluster: &mut Cluster) -> anyhow::Result<()> {
         cluster.unmount_all()?;
     }
     Ok(())
+}
+
+/// A kernel node uses a feature of `dlm_controld` that Lockstep lacks. Our mount must name it, write nothing,
+/// and leave the kernel node working. Without the feature, it must then succeed.
+pub fn refused(cluster: &mut Cluster, kernel: usize, ours: usize) -> anyhow::Result<()> {
+    let (kernel, ours) = (cluster.node(kernel), cluster.node(ours));
+    ensure!(kernel.is_kernel() && !ours.is_kernel(), "this scenario needs both implementations");
+    let restart_with = |options: &str| {
+        stop_dlm(&kernel)?;
+        start_dlm(&kernel, options)?;
+        mount(&kernel, OPTIONS)
+    };
+    cluster.format_default()?;
+    restart_with("--plock_ownership 1")?;
+    let holder = Job::start(&kernel, "exec $interop file-lock hold $top/file")?;
+    holder.await_output("held")?;
+    let before = ours.disk_statistics()?.sectors_written;
+    ours.refused("mount -t gfs2 $disk $top", "plock_ownership")?;
+    ensure!(ours.disk_statistics()?.sectors_written == before, "the refused mount has written to the disk");
+    kernel.expect("echo fine >$top/other; sync $top/other; $interop file-lock try $top/file", "busy")?;
+    holder.kill()?;
+    unmount(&kernel)?;
+    restart_with("")?;
+    mount(&ours, OPTIONS)?;
+    ours.expect("cat $top/other", "fine")
 }

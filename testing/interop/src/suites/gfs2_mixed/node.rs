@@ -1,5 +1,5 @@
 //! One node from boot to power-off: a User Mode Linux machine with the kernel's GFS2, or a container with
-//! Lockstep's. Both run Corosync, and the same scripts.
+//! Lockstep's. Both run Corosync, and the same scripts. A machine can also switch to Lockstep while it runs.
 
 use std::fmt;
 use std::fs;
@@ -34,8 +34,6 @@ mount --bind "$3/log" /var/log
 for name in lockstep gfs2_grow gfs2_jadd; do ln -s "$2" /run/bin/$name; done
 for type in gfs2 fuse.gfs2 fuseblk.gfs2; do ln -s "$2" /run/sbin/mount.$type; done
 mount -t overlay -o lowerdir=/run/sbin:/usr/sbin sbin /usr/sbin
-mkdir -p /etc/lockstep
-echo LOCKSTEP_LOG_TARGET=file >/etc/lockstep/log.conf
 ip link set lo up
 # Hide the shell's reports about killed processes.
 exec 2>/dev/null"#;
@@ -65,7 +63,7 @@ done
 echo '== lockstep status'; timeout 5 lockstep status
 if command -v gdb; then
     for pid in $(ps -eo pid=); do
-        [ /proc/$pid/exe -ef /run/bin/lockstep ] && timeout 15 gdb -batch -p $pid -ex 'thread apply all backtrace 25'
+        [ /proc/$pid/exe -ef $(command -v lockstep) ] && timeout 15 gdb -batch -p $pid -ex 'thread apply all backtrace 25'
     done
 fi"#;
 
@@ -94,12 +92,19 @@ enum Hardware {
 pub struct Node {
     id: usize,
     hardware: Hardware,
+    implementation: Mutex<Implementation>,
     /// Holds the node's logs, and is `$shelf` in its scripts.
     directory: PathBuf,
     is_on: AtomicBool,
     /// Held during a power cut, so that a second caller also waits for its end.
     cutting: Mutex<()>,
     transcript: Arc<Transcript>,
+}
+
+/// Counters of a block device.
+pub struct DiskStatistics {
+    pub sectors_read: u64,
+    pub sectors_written: u64,
 }
 
 /// What all nodes of a cluster are booted with.
@@ -141,6 +146,7 @@ impl Node {
         let node = Self {
             id,
             hardware,
+            implementation: Mutex::new(implementation),
             directory,
             is_on: AtomicBool::new(true),
             cutting: Mutex::default(),
@@ -159,10 +165,21 @@ impl Node {
     }
 
     pub fn implementation(&self) -> Implementation {
-        match self.hardware {
-            Hardware::Machine(_) => Implementation::Kernel,
-            Hardware::Container(..) => Implementation::Lockstep,
-        }
+        *self.implementation.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Makes a User Mode Linux machine use `implementation` from now on, as `lockstep links` would.
+    pub fn switch_to(&self, implementation: Implementation) -> anyhow::Result<()> {
+        ensure!(matches!(self.hardware, Hardware::Machine(_)), "{self} has no kernel of its own");
+        self.run(&match implementation {
+            Implementation::Kernel => "rm -f /usr/sbin/mount.gfs2".to_owned(),
+            Implementation::Lockstep => format!(
+                "modprobe fuse; for name in lockstep mount.gfs2; do ln -sf {} /usr/sbin/$name; done",
+                lockstep::path().display()
+            ),
+        })?;
+        *self.implementation.lock().unwrap_or_else(PoisonError::into_inner) = implementation;
+        Ok(())
     }
 
     pub fn is_kernel(&self) -> bool {
@@ -186,6 +203,19 @@ impl Node {
         }
     }
 
+    /// How much a container has read from the disk and written to it. Costs the node nothing.
+    pub fn disk_statistics(&self) -> anyhow::Result<DiskStatistics> {
+        let path = format!("/sys/block/{}/stat", self.disk().trim_start_matches("/dev/"));
+        let text = fs::read_to_string(&path).with_context(|| path.clone())?;
+        let field = |index: usize| {
+            text.split_whitespace()
+                .nth(index)
+                .and_then(|field| field.parse().ok())
+                .with_context(|| path.clone())
+        };
+        Ok(DiskStatistics { sectors_read: field(2)?, sectors_written: field(6)? })
+    }
+
     /// The name of the node's port on the bridge.
     pub fn port(&self) -> String {
         match &self.hardware {
@@ -196,7 +226,8 @@ impl Node {
 
     fn finish_unrecorded(&self, script: &str, limit: Duration) -> anyhow::Result<Finished> {
         ensure!(self.is_on(), "{self} is off");
-        let shelf = if self.is_kernel() { Path::new(MAILBOX) } else { self.shelf() };
+        let shelf =
+            if matches!(self.hardware, Hardware::Machine(_)) { Path::new(MAILBOX) } else { self.shelf() };
         let script = format!(
             "set -e; top={TOP} disk={} shelf={} name={FILE_SYSTEM} table={CLUSTER}:{FILE_SYSTEM} interop={}\n{script}",
             self.disk(),

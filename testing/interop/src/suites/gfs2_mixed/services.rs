@@ -50,7 +50,11 @@ pub fn mount(node: &Node, options: &str) -> anyhow::Result<()> {
     node.typed(&format!("mount -t gfs2 -o {options} {} {TOP}", node.disk())).map(drop)
 }
 
-/// Unmounts the file system.
+/// Unmounts the file system, and waits until Lockstep's daemon has closed the disk.
 pub fn unmount(node: &Node) -> anyhow::Result<()> {
-    node.typed(&format!("umount {TOP}")).map(drop)
+    node.typed(&format!("umount {TOP}"))?;
+    if !node.is_kernel() {
+        node.run("while fuser -s $disk; do sleep 0.1; done")?;
+    }
+    Ok(())
 }
