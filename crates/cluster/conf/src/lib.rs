@@ -4,6 +4,8 @@
 //! Two generations are supported. Corosync 3 lists its nodes in corosync.conf (`nodelist`). Corosync 1 found
 //! them by multicast, so for its files the nodes come from cluster.conf and their addresses from the
 //! resolver.
+//!
+//! dlm.conf(5) is parsed into [`DlmSettings`].
 
 #![forbid(unsafe_code)]
 
@@ -11,6 +13,7 @@ mod address;
 mod cluster;
 mod cman_keys;
 mod corosync_keys;
+mod dlm;
 mod fencing;
 mod section;
 mod settings;
@@ -23,6 +26,10 @@ use control::run_directory;
 pub use address::IpVersion;
 pub use cman_keys::CMAN_KEYS;
 pub use corosync_keys::{COROSYNC_KEYS, Review, review};
+pub use dlm::{
+    DLM_CONF, DLM_OPTIONS, DLM_PORT, DlmConfError, DlmFenceAgent, DlmFencing, DlmOption, DlmSettings,
+    DlmValue,
+};
 pub use fencing::{FenceDevice, Methods};
 pub use section::{Section, parse};
 pub use settings::{

@@ -4,8 +4,10 @@
 //! [`Lockspace`] sends its lock requests to the masters. It finds a master by asking the resource's directory
 //! node, which is chosen by the hash of the name; the first node to ask becomes the master. The [`Manager`]
 //! holds all lockspaces of a node and serves local clients. The [`LockspaceCoordinator`] decides the members
-//! of each lockspace.
+//! of each lockspace, or [`controld`] agrees on them with nodes that run `dlm_controld`.
 
+pub mod controld;
+mod file_locks;
 mod lockspace;
 mod lockspace_membership;
 mod manager;

@@ -7,6 +7,7 @@
 
 mod codec;
 mod config;
+pub mod controld;
 pub mod dlm;
 mod heartbeat;
 mod lease;

@@ -7,14 +7,14 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
-use cluster_conf::{Settings, Witness, WitnessLocation};
+use cluster_conf::{DlmConfError, Settings, Witness, WitnessLocation};
 use cluster_format::ViewHistory;
 use conf::{FileSystem, Sources};
 use control::{ControlError, Server, readiness};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
-use crate::dlm::DlmService;
+use crate::dlm::{ClusterInfoError, DlmService};
 use crate::key::{self, KeyError};
 use crate::links::StartError;
 use crate::node::Node;
@@ -40,6 +40,12 @@ pub enum DaemonError {
     Listen { address: SocketAddr, source: io::Error },
     #[error("{}: {source}", directory.display())]
     SocketDirectory { directory: PathBuf, source: io::Error },
+    #[error("{0}")]
+    LockManager(String),
+    #[error(transparent)]
+    DlmConf(#[from] DlmConfError),
+    #[error(transparent)]
+    ClusterInfo(#[from] ClusterInfoError),
     #[error(transparent)]
     Key(#[from] KeyError),
     #[error(transparent)]
@@ -192,7 +198,7 @@ fn register_status(
     })
 }
 
-fn bind(socket: &Path) -> Result<Server, DaemonError> {
+pub fn bind(socket: &Path) -> Result<Server, DaemonError> {
     if let Some(directory) = socket.parent() {
         control::create_socket_directory(directory)
             .map_err(|source| DaemonError::SocketDirectory { directory: directory.to_owned(), source })?;
@@ -226,7 +232,7 @@ pub fn load_settings(root: &Path) -> Result<(Settings, Codec), DaemonError> {
 }
 
 /// Returns a flag that SIGTERM and SIGINT set.
-fn shutdown_flag() -> Result<Arc<AtomicBool>, DaemonError> {
+pub fn shutdown_flag() -> Result<Arc<AtomicBool>, DaemonError> {
     let shutdown = Arc::new(AtomicBool::new(false));
     for signal in [SIGTERM, SIGINT] {
         signal_hook::flag::register(signal, Arc::clone(&shutdown))?;

@@ -6,6 +6,7 @@
 
 mod admin;
 mod clients;
+mod controld;
 mod lowcomms;
 mod report;
 mod send_queue;
@@ -13,20 +14,21 @@ mod send_queue;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{IpAddr, TcpListener};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use cluster_api::dlm::ClientEvent;
 use cluster_api::dlm::admin::LockspaceReport;
+use cluster_conf::{DLM_PORT, DlmSettings};
 use cluster_engine::dlm::{ClientId, LockspaceCommand, LockspaceUpdate, Manager, Output};
 use cluster_format::NodeId;
 use control::{Stopper, frame};
 
 use crate::clock::now;
 use crate::node::new_incarnation;
+use controld::GroupState;
+pub use controld::{ClusterInfo, ClusterInfoError};
 use send_queue::SendQueue;
-
-/// The kernel DLM's port (`DLM_DEFAULT_TCP_PORT`).
-const PORT: u16 = 21064;
 
 /// The interval for repeating recovery requests, retrying connections and renewing the clients' write leases.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
@@ -45,10 +47,13 @@ pub type LockspaceReports = BTreeMap<String, LockspaceReport>;
 /// The `controld` agent starts and stops it through [`handle_request`](Self::handle_request), and the
 /// resource manager passes in the coordinator's updates. Lockspaces are paused whenever the node has no write
 /// lease. After an eviction, all locks are discarded and all clients are disconnected.
+///
+/// [On Corosync](Self::on_corosync), the nodes agree on the lockspaces' members in `dlm_controld`'s protocol
+/// instead, and the coordinator sees no lockspaces.
 pub struct DlmService {
     me: NodeId,
-    /// The addresses of every node, including this one.
-    addresses: BTreeMap<NodeId, Vec<IpAddr>>,
+    /// `Some` on Corosync.
+    settings: Option<DlmSettings>,
     /// Returns the time until which this node may write to shared storage (its write lease), in nanoseconds
     /// of `CLOCK_BOOTTIME`, and how often the node has been evicted from the cluster.
     write_lease: Box<dyn Fn() -> (u64, u64) + Send + Sync>,
@@ -59,6 +64,12 @@ pub struct DlmService {
 
 struct State {
     manager: Manager,
+    /// `Some` while the lock manager runs on Corosync.
+    groups: Option<GroupState>,
+    /// The latest run on Corosync has ended by discarding all locks.
+    was_abandoned: bool,
+    /// The addresses of every node, including this one.
+    addresses: BTreeMap<NodeId, Vec<IpAddr>>,
     /// The lock manager's listening sockets, or `None` while it is stopped.
     run: Option<Running>,
     runs: u64,
@@ -93,6 +104,7 @@ struct Running {
     number: u64,
     listeners: Vec<Arc<TcpListener>>,
     clients: Stopper,
+    corosync_thread: Option<JoinHandle<()>>,
 }
 
 impl DlmService {
@@ -102,8 +114,29 @@ impl DlmService {
         addresses: BTreeMap<NodeId, Vec<IpAddr>>,
         write_lease: impl Fn() -> (u64, u64) + Send + Sync + 'static,
     ) -> Arc<Self> {
+        Self::create(me, addresses, None, Box::new(write_lease))
+    }
+
+    /// Creates a stopped service that speaks `dlm_controld`'s protocol, and gets the addresses from Corosync.
+    pub fn on_corosync(
+        me: NodeId,
+        settings: DlmSettings,
+        write_lease: impl Fn() -> (u64, u64) + Send + Sync + 'static,
+    ) -> Arc<Self> {
+        Self::create(me, BTreeMap::new(), Some(settings), Box::new(write_lease))
+    }
+
+    fn create(
+        me: NodeId,
+        addresses: BTreeMap<NodeId, Vec<IpAddr>>,
+        settings: Option<DlmSettings>,
+        write_lease: Box<dyn Fn() -> (u64, u64) + Send + Sync>,
+    ) -> Arc<Self> {
         let state = State {
-            manager: Manager::new(me),
+            manager: if settings.is_some() { Manager::with_kernel_peers(me) } else { Manager::new(me) },
+            groups: None,
+            was_abandoned: false,
+            addresses,
             run: None,
             runs: 0,
             incarnation: new_incarnation(),
@@ -120,7 +153,21 @@ impl DlmService {
             events: VecDeque::new(),
         };
         let (state, changed) = (Mutex::new(state), Condvar::new());
-        Arc::new(Self { me, addresses, write_lease: Box::new(write_lease), state, changed })
+        Arc::new(Self { me, settings, write_lease, state, changed })
+    }
+
+    fn port(&self) -> u16 {
+        self.settings.as_ref().map_or(DLM_PORT, |settings| settings.port)
+    }
+
+    /// Whether the lock manager has been started, and has not stopped since.
+    pub fn is_running(&self) -> bool {
+        self.state().run.is_some()
+    }
+
+    /// Whether the lock manager has stopped because it lost Corosync or was evicted.
+    pub fn was_abandoned(&self) -> bool {
+        self.state().was_abandoned
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -132,11 +179,13 @@ impl DlmService {
     /// if the node has a new lease.
     fn lease_deadline(&self, state: &State) -> u64 {
         let (until, evictions) = (self.write_lease)();
+        let until: u64 = state.groups.as_ref().map_or(until, |groups| until.min(groups.lease_until().0));
         if evictions == state.evictions { until } else { 0 }
     }
 
+    /// On Corosync, only a change of its group stops a lockspace, because only another starts it again.
     fn may_lock(&self, state: &State) -> bool {
-        self.lease_deadline(state) > now().0
+        self.settings.is_some() || self.lease_deadline(state) > now().0
     }
 
     /// Sends the current write lease to the clients that write to shared storage.
@@ -156,6 +205,13 @@ impl DlmService {
         }
         let mut out = Vec::new();
         act(&mut state.manager, &mut out);
+        self.perform(state, out);
+    }
+
+    fn perform(self: &Arc<Self>, state: &mut State, out: Vec<Output>) {
+        if let Some(groups) = state.groups.as_ref().filter(|_| state.manager.has_group_work()) {
+            groups.wake();
+        }
         let mut packets: BTreeMap<NodeId, Vec<u8>> = BTreeMap::new();
         let mut events: BTreeMap<ClientId, Vec<u8>> = BTreeMap::new();
         for output in out {
@@ -191,6 +247,7 @@ impl DlmService {
             state.reports = reports;
             report::publish(&state.manager);
             self.changed.notify_all();
+            state.groups.iter().for_each(GroupState::wake);
         }
     }
 
@@ -198,20 +255,27 @@ impl DlmService {
     /// and the current state of each of its lockspaces.
     pub fn reports(&self) -> (u64, LockspaceReports) {
         let state = self.state();
-        (state.incarnation, state.reports.clone())
+        (state.incarnation, self.coordinated_reports(&state))
     }
 
     /// Waits until the lockspace reports differ from `before` or the timeout expires, and returns the current
     /// ones.
     pub fn wait_for_new_reports(&self, before: &LockspaceReports, timeout: Duration) -> LockspaceReports {
-        let is_same = |state: &mut State| state.reports == *before;
+        let is_same = |state: &mut State| self.coordinated_reports(state) == *before;
         let waited = self.changed.wait_timeout_while(self.state(), timeout, is_same);
-        waited.unwrap_or_else(PoisonError::into_inner).0.reports.clone()
+        self.coordinated_reports(&waited.unwrap_or_else(PoisonError::into_inner).0)
+    }
+
+    fn coordinated_reports(&self, state: &State) -> LockspaceReports {
+        if self.settings.is_some() { LockspaceReports::new() } else { state.reports.clone() }
     }
 
     /// Applies an update from the coordinator before returning. Nodes that the update does not list are
     /// treated as departed.
     pub fn apply_update(self: &Arc<Self>, update: LockspaceUpdate) {
+        if self.settings.is_some() {
+            return;
+        }
         let mut state = self.state();
         let incarnation = state.incarnation;
         let (restarted, changes) = update.apply(self.me, incarnation, &mut state.incarnations);
@@ -229,7 +293,8 @@ impl DlmService {
         self.publish_reports(&mut state);
     }
 
-    /// Discards all locks and disconnects all clients and peers, because this node was evicted.
+    /// Discards all locks and disconnects all clients and peers, because this node was evicted. On
+    /// Corosync, it also stops the lock manager.
     pub fn abandon(&self) {
         let mut state = self.state();
         (_, state.evictions) = (self.write_lease)();
@@ -245,6 +310,10 @@ impl DlmService {
         state.send_connections.clear();
         state.connections.values().for_each(|(_, queue)| queue.shutdown());
         state.clients.values().for_each(SendQueue::shutdown);
+        if state.groups.is_some() {
+            state.was_abandoned = true;
+            state.end_run();
+        }
         self.publish_reports(&mut state);
     }
 
@@ -270,7 +339,7 @@ impl DlmService {
         loop {
             std::thread::sleep(RETRY_INTERVAL);
             let mut state = self.state();
-            if state.run.as_ref().is_none_or(|current| current.number != run) {
+            if !state.is_in_run(run) {
                 return;
             }
             self.send_write_lease(&state);
@@ -297,15 +366,45 @@ impl DlmService {
 }
 
 impl State {
+    fn is_in_run(&self, number: u64) -> bool {
+        self.run.as_ref().is_some_and(|run| run.number == number)
+    }
+
+    /// Closes all sockets. Returns the thread that still has to leave Corosync's groups, if any.
+    fn end_run(&mut self) -> Option<JoinHandle<()>> {
+        let run: Running = self.run.take()?;
+        run.clients.stop();
+        // Shutting down a listener wakes the thread that is blocked in accept.
+        run.listeners.iter().for_each(|listener| {
+            let _ = rustix::net::shutdown(listener, rustix::net::Shutdown::Both);
+        });
+        self.connections.values().for_each(|(_, queue)| queue.shutdown());
+        self.clients.values().for_each(SendQueue::shutdown);
+        let _ = std::fs::remove_file(cluster_conf::dlm_client_socket());
+        if self.groups.take().is_some() {
+            self.manager.abandon();
+        }
+        self.log_event("the lock manager has stopped".to_owned());
+        run.corosync_thread
+    }
+
     /// Drops the DLM session and the connections with a node that has left or restarted.
     fn remove_node(&mut self, node: NodeId) {
         self.manager.remove_node(node);
+        self.close_connections(node);
+    }
+
+    fn close_connections(&mut self, node: NodeId) {
         self.send_connections.remove(&node);
         self.connections.values().filter(|(other, _)| *other == node).for_each(|(_, queue)| queue.shutdown());
     }
 
     fn log_event(&mut self, event: String) {
         tracing::info!("{event}");
+        self.record_event(event);
+    }
+
+    fn record_event(&mut self, event: String) {
         if self.events.len() == EVENTS_MAX {
             self.events.pop_front();
         }

@@ -4,6 +4,7 @@
 //! - `node` drives membership and fencing. `wire` encodes its heartbeats, and `links` sends them over UDP.
 //! - `resources` is the resource manager, whose messages use the TCP connections of `channel`.
 //! - `dlm` runs the lock manager, and `drbd_lease` passes the write lease to the DRBD daemon.
+//! - `dlm_controld` runs the lock manager alone, and `corosync` binds Corosync's libraries.
 //! - `witness` is the network witness, and `witness_disk` polls a shared disk in that role.
 //! - `view_store` persists what both daemons must remember across a restart.
 //!
@@ -16,8 +17,10 @@ mod channel;
 mod client;
 mod clock;
 mod command;
+mod corosync;
 mod daemon;
 mod dlm;
+mod dlm_controld;
 mod drbd_lease;
 mod fence_peer;
 mod key;
@@ -27,6 +30,7 @@ mod node;
 mod real_time;
 mod resources;
 mod roles;
+mod shared_library;
 mod view_store;
 mod watchdog;
 mod wire;
@@ -35,3 +39,4 @@ mod witness_disk;
 
 pub use command::{cluster, command_line, witness, witness_command_line};
 pub use dlm::DlmService;
+pub use dlm_controld::{command_line as dlm_controld_command_line, dlm_controld};

@@ -35,8 +35,8 @@ pub fn without_agent_output(mut reply: membership::Reply, role: Role) -> members
 pub fn locks(request: &cluster_api::dlm::admin::Request) -> Role {
     use cluster_api::dlm::admin::Request::*;
     match request {
-        Status | Resources(_) | Plocks(_) | Events => Role::View,
-        Start | Stop | Join(_) | Leave(_) => Role::Admin,
+        Status | Resources(_) | Plocks(_) | Events | Controld => Role::View,
+        Start | Stop | Join(_) | Leave(_) | FenceAck(_) => Role::Admin,
     }
 }
 

@@ -1,5 +1,7 @@
 //! `dlm_tool`, with the output format of dlm 4.2.
 
+mod controld;
+
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fmt::Write;
@@ -8,7 +10,9 @@ use std::time::{Duration, Instant};
 
 use clap::{CommandFactory, Parser, Subcommand};
 use cluster_api::dlm::Mode;
-use cluster_api::dlm::admin::{LockStatus, LockspaceStatus, PlockStatus, Reply, Request, ResourceStatus};
+use cluster_api::dlm::admin::{
+    ControldStatus, LockStatus, LockspaceStatus, PlockStatus, Reply, Request, ResourceStatus,
+};
 use cluster_api::membership::Status;
 
 use crate::CommandResult;
@@ -41,7 +45,17 @@ enum Command {
         json: bool,
     },
     /// Show the nodes that the lock manager knows
-    Status,
+    Status {
+        /// Print every value as NAME=VALUE. Only for `dlm_controld`
+        #[arg(short)]
+        verbose: bool,
+    },
+    /// Confirm that a failed node is powered off. Check first: if it is not, both nodes may write
+    #[command(name = "fence_ack")]
+    FenceAck {
+        /// The failed node's `nodeid`
+        node: u32,
+    },
     /// Show all locks of a lockspace that this node knows
     Lockdebug {
         /// The lockspace's name
@@ -100,17 +114,26 @@ fn run(command: Command) -> CommandResult {
             }
             print!("{}", if json { as_json(&lockspace_list) } else { list(&lockspace_list) });
         }
-        Command::Status => {
+        Command::Status { verbose } => {
             lockspaces()?;
-            let status = crate::status().ok_or("the cluster daemon does not answer")?;
             let now_s = os::clock::boottime().as_secs();
-            print!("{}", nodes(&status, now_s));
+            let text: String = match controld_status() {
+                Some(status) if verbose => controld::verbose(&status, now_s),
+                Some(status) => controld::summary(&status, now_s, jiff::Timestamp::now().as_second()),
+                None if verbose => return Err("-v is only for dlm_controld; see `lockstep status`".into()),
+                None => nodes(&crate::status().ok_or("the cluster daemon does not answer")?, now_s),
+            };
+            print!("{text}");
         }
+        Command::FenceAck { node } => drop(call(&Request::FenceAck(node))?),
         Command::Lockdebug { name, summary, wide, json } => {
             let Reply::Resources(resources) = call(&Request::Resources(name))? else {
                 return Err(RequestError::UnexpectedReply.into());
             };
-            let own = crate::status().map_or(0, |status| status.node);
+            let own: u32 = crate::status()
+                .map(|status| status.node)
+                .or_else(|| Some(controld_status()?.node))
+                .unwrap_or(0);
             if json {
                 print!("{}", as_json(&resources));
                 return Ok(());
@@ -156,7 +179,12 @@ fn run(command: Command) -> CommandResult {
 fn await_running(name: &str) -> CommandResult {
     let begun = Instant::now();
     let mut has_warned = false;
-    while !lockspaces()?.iter().any(|space| space.name == name && space.is_running) {
+    loop {
+        match lockspaces()?.iter().find(|space| space.name == name && space.clients > 0) {
+            Some(space) if space.is_running => return Ok(()),
+            Some(_) => {}
+            None => return Err("the lock manager has refused to join; `dlm_tool dump` shows why".into()),
+        }
         if begun.elapsed() > JOIN_NOTICE_AFTER && !std::mem::replace(&mut has_warned, true) {
             eprintln!(
                 "waiting for the lockspace: there is no quorum, a lost node is not fenced yet, or a member does not answer; see `crm status`"
@@ -164,7 +192,6 @@ fn await_running(name: &str) -> CommandResult {
         }
         std::thread::sleep(POLL_INTERVAL);
     }
-    Ok(())
 }
 
 fn lockspaces() -> CommandResult<Vec<LockspaceStatus>> {
@@ -172,6 +199,11 @@ fn lockspaces() -> CommandResult<Vec<LockspaceStatus>> {
         Reply::Status(Some(lockspace_list)) => Ok(lockspace_list),
         _ => Err("the lock manager does not run on this node: `ocf:pacemaker:controld` starts it".into()),
     }
+}
+
+/// The state of a lock manager that speaks `dlm_controld`'s protocol. The first release fails the request.
+fn controld_status() -> Option<ControldStatus> {
+    if let Ok(Reply::Controld(status)) = call(&Request::Controld) { status } else { None }
 }
 
 fn as_json<T: serde::Serialize>(value: &T) -> String {
@@ -193,13 +225,14 @@ fn list(lockspace_list: &[LockspaceStatus]) -> String {
         let _ = write!(
             text,
             "name          {}\nid            0x{:08x}\nflags         {flags}\n\
-             change        member {} joined {} remove {} failed {} seq {seq},{seq}\nmembers       {members}\n\n",
+             change        member {} joined {} remove {} failed {} seq {seq},{seq}\nmembers       {members}\n{}\n",
             space.name,
             space.id,
             report.members.len(),
             space.last_change.joined,
             space.last_change.left,
             space.last_change.failed,
+            space.pending.as_ref().map(controld::pending_change).unwrap_or_default(),
             seq = space.changes,
         );
     }

@@ -9,6 +9,8 @@ pub enum Daemon {
     Drbd,
     /// The cluster daemon: membership, locks and resources.
     Cluster,
+    /// The lock manager as a service of its own, beside Corosync.
+    DlmControld,
     /// The witness daemon, which runs outside a cluster and casts the tie-breaking quorum vote.
     Witness,
     /// The supervisor and worker of a GFS2 mount.
@@ -51,6 +53,12 @@ impl Daemon {
                 (Set::KILL, "ending timed-out agents that changed their user"),
                 (Set::IPC_LOCK, "mlockall"),
                 (Set::SYS_NICE, "real-time priority for heartbeats"),
+                LOW_PORTS,
+            ],
+            Self::DlmControld => &[
+                FILES,
+                (Set::KILL, "ending fence agents that changed their user"),
+                (Set::IPC_LOCK, "mlockall"),
                 LOW_PORTS,
             ],
             Self::Witness => &[LOW_PORTS],
@@ -105,13 +113,14 @@ impl Daemon {
     /// agents. Those may reboot, load modules or run set-user-ID programs, so the capability bounding set is
     /// kept and `no_new_privs` is not set.
     pub fn runs_site_programs(self) -> bool {
-        matches!(self, Self::Drbd | Self::Cluster)
+        matches!(self, Self::Drbd | Self::Cluster | Self::DlmControld)
     }
 
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Drbd => "lockstep drbd daemon",
             Self::Cluster => "lockstep cluster daemon",
+            Self::DlmControld => "dlm_controld",
             Self::Witness => "lockstep witness",
             Self::Gfs2Mount => "mount.gfs2",
             Self::Glusterd => "glusterd",
@@ -130,9 +139,18 @@ mod tests {
     #[test]
     fn the_manual_has_this_table() {
         let mut table = String::new();
-        for daemon in
-            [Drbd, Cluster, Witness, Gfs2Mount, Glusterd, Brick, GlusterMount, GlusterClient, MountHealth]
-        {
+        for daemon in [
+            Drbd,
+            Cluster,
+            DlmControld,
+            Witness,
+            Gfs2Mount,
+            Glusterd,
+            Brick,
+            GlusterMount,
+            GlusterClient,
+            MountHealth,
+        ] {
             let needs = daemon
                 .needs()
                 .iter()

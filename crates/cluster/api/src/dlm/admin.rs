@@ -27,6 +27,11 @@ pub enum Request {
     Plocks(String),
     /// Asks for the log of recent lockspace events.
     Events,
+    /// Asks for the cluster's state as the lock manager has it from Corosync. The first release does not know
+    /// this request, nor the next.
+    Controld,
+    /// Confirms that a node which is waited for has been fenced (`dlm_tool fence_ack`).
+    FenceAck(NodeId),
 }
 
 /// The lock manager's reply to a [`Request`].
@@ -42,6 +47,8 @@ pub enum Reply {
     Plocks(Vec<PlockStatus>),
     /// Recent lockspace events, each with its time in seconds of `CLOCK_BOOTTIME`.
     Events(Vec<String>),
+    /// `None` unless the lock manager runs and speaks `dlm_controld`'s protocol.
+    Controld(Option<ControldStatus>),
     /// The request was rejected, with a reason for the user.
     Refused(String),
 }
@@ -64,6 +71,89 @@ pub struct LockspaceStatus {
     /// The number of local clients that have joined the lockspace.
     #[serde(rename = "programs")]
     pub clients: usize,
+    /// The membership change that the lockspace is stopped for. Only `dlm_controld`'s protocol reports it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pending: Option<PendingChange>,
+}
+
+/// A membership change for which a lockspace has not been started yet.
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub struct PendingChange {
+    pub members: Vec<NodeId>,
+    pub change: MembersChange,
+    /// The numbers of the oldest and the latest change since the last start.
+    pub sequences: (u32, u32),
+    pub wait: Wait,
+    /// The number of members that have not agreed to start.
+    pub missing_messages: usize,
+}
+
+/// What a stopped lockspace waits for, in the order in which it does.
+#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub enum Wait {
+    /// Corosync's services have not all reported the same Totem ring.
+    Ring,
+    Quorum,
+    Fencing,
+    /// The other members' start messages.
+    Messages,
+}
+
+/// The cluster as a lock manager that speaks `dlm_controld`'s protocol sees it.
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub struct ControldStatus {
+    /// The cluster's name.
+    pub cluster: String,
+    pub node: NodeId,
+    pub is_quorate: bool,
+    /// The Totem ring of the latest quorum notification.
+    pub cluster_ring: u64,
+    /// The Totem ring that the daemon group has reached.
+    pub daemon_ring: u64,
+    /// The node has not learnt yet whether others are fencing (`fence_in_progress_unknown`).
+    pub is_fencing_unknown: bool,
+    /// Most members have merged with locks of their own, and only restarts resolve that
+    /// (`stateful_merge_wait`).
+    pub is_merge_stuck: bool,
+    pub nodes: Vec<ControldNode>,
+}
+
+/// One node in a [`ControldStatus`]. Times are in seconds of `CLOCK_BOOTTIME`, and 0 stands for never.
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub struct ControldNode {
+    pub id: NodeId,
+    /// Its daemon is in the daemon group.
+    pub is_member: bool,
+    /// It has merged with locks of its own, and this node has decided to shut down its Corosync.
+    pub is_killed: bool,
+    pub added_s: u64,
+    pub removed_s: u64,
+    pub fencing: FenceStatus,
+}
+
+/// A node's latest failure. Wall times are in seconds since 1970.
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub struct FenceStatus {
+    /// Startup fencing will fence the node unless it joins.
+    pub is_unseen: bool,
+    /// Why the node must be fenced, until it is.
+    pub needed_for: Option<FenceCause>,
+    /// The node that fences it or has done so.
+    pub actor: Option<NodeId>,
+    pub failed_s: u64,
+    pub failed_wall_s: u64,
+    pub fenced_s: u64,
+    pub fenced_wall_s: u64,
+}
+
+/// Why a node must be fenced.
+#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub enum FenceCause {
+    /// It has not been seen since the cluster started.
+    Startup,
+    NodeDown,
+    /// Its daemon has exited without leaving.
+    ProcessDown,
 }
 
 /// One node's report to the coordinator about one of its lockspaces.

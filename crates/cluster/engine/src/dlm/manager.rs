@@ -1,5 +1,6 @@
 //! A node's lock manager: its lockspaces, their local clients, and the sessions with other nodes.
 
+mod groups;
 mod recovery_watch;
 mod requests;
 
@@ -13,6 +14,8 @@ use cluster_format::dlm::{Body, Packet, RcomBody, lockspace_id};
 use super::lockspace::{Effect, Lockspace};
 use super::lockspace_membership::LockspaceCommand;
 use super::midcomms::MidcommsNode;
+use groups::GroupLink;
+pub(crate) use groups::PlockCall;
 use recovery_watch::RecoveryWatch;
 use requests::RequestError;
 
@@ -72,6 +75,8 @@ struct LockspaceEntry {
     orphans: BTreeSet<u32>,
     /// Requests that wait for the lockspace to run. `None` stands for the client's disconnect.
     deferred: VecDeque<(ClientId, Option<ClientRequest>)>,
+    /// Used only with kernel peers.
+    group: GroupLink,
 }
 
 #[derive(Debug, Default)]
@@ -137,22 +142,11 @@ impl Manager {
                         client.recovery_watch.as_mut().and_then(|watch| watch.start(&departed_slots));
                     out.extend(event.map(|event| Output::Event(*id, event)));
                 }
-                let entries = &self.lockspaces;
-                let has = |entry: &LockspaceEntry, node: &NodeId| {
-                    entry.lockspace.members().contains(node) && !entry.lost.contains(node)
-                };
-                // Drop the sessions with failed nodes: their packets will never be acknowledged.
-                self.midcomms
-                    .retain(|node, _| !lost.contains(node) || entries.values().any(|entry| has(entry, node)));
-                let others: Vec<&LockspaceEntry> =
-                    entries.iter().filter(|(other, _)| *other != name).map(|(_, entry)| entry).collect();
-                for node in entries[name].lockspace.members().iter().filter(|node| **node != self.me) {
-                    // Both sides restart the session, so neither needs the old packets or a FIN.
-                    let is_new = new.contains(node) || new.contains(&self.me);
-                    if is_new && !others.iter().any(|entry| has(entry, node)) {
-                        self.midcomms
-                            .insert(*node, MidcommsNode::with_initial_sequence(self.me, initial_sequence));
-                    }
+                if self.has_kernel_peers {
+                    let members: Vec<NodeId> = entry.lockspace.members().to_vec();
+                    self.open_kernel_sessions(&members, &new);
+                } else {
+                    self.restart_sessions(name, &lost, &new, initial_sequence);
                 }
                 self.perform_effects(name, effects, out);
                 self.run_deferred(name, out);
@@ -167,6 +161,26 @@ impl Manager {
             }
         }
         self.close_unused_sessions(out);
+    }
+
+    /// Drops and creates sessions when the coordinator starts the named lockspace.
+    fn restart_sessions(&mut self, name: &str, lost: &[NodeId], new: &[NodeId], initial_sequence: u32) {
+        let entries = &self.lockspaces;
+        let has = |entry: &LockspaceEntry, node: &NodeId| {
+            entry.lockspace.members().contains(node) && !entry.lost.contains(node)
+        };
+        // Drop the sessions with failed nodes: their packets will never be acknowledged.
+        self.midcomms
+            .retain(|node, _| !lost.contains(node) || entries.values().any(|entry| has(entry, node)));
+        let others: Vec<&LockspaceEntry> =
+            entries.iter().filter(|(other, _)| *other != name).map(|(_, entry)| entry).collect();
+        for node in entries[name].lockspace.members().iter().filter(|node| **node != self.me) {
+            // Both sides restart the session, so neither needs the old packets or a FIN.
+            let is_new = new.contains(node) || new.contains(&self.me);
+            if is_new && !others.iter().any(|entry| has(entry, node)) {
+                self.midcomms.insert(*node, MidcommsNode::with_initial_sequence(self.me, initial_sequence));
+            }
+        }
     }
 
     /// Drops the session with a node that failed or left the cluster. Later packets from it belong to a new
@@ -226,6 +240,9 @@ impl Manager {
     /// leaves the lockspace and disconnects its other clients.
     pub fn disconnect_client(&mut self, client: ClientId, out: &mut Vec<Output>) {
         let Some(name) = self.clients.remove(&client) else { return };
+        if self.has_kernel_peers && self.remove_waiting_client(&name, client) {
+            return;
+        }
         let entry = self.entry_mut(&name);
         if entry.clients.get(&client).is_some_and(|client_state| client_state.needs_recovery)
             && entry.was_started
@@ -245,7 +262,11 @@ impl Manager {
 
     /// Handles a packet from a peer: acknowledges it and passes it to its lockspace.
     pub fn receive(&mut self, from: NodeId, packet: Packet, out: &mut Vec<Output>) {
-        if let Some(sequence) = packet.sequence.filter(|_| !self.shares_lockspace_with(from)) {
+        let has_session: bool = match self.has_kernel_peers {
+            true => self.midcomms.contains_key(&from),
+            false => self.shares_lockspace_with(from),
+        };
+        if let Some(sequence) = packet.sequence.filter(|_| !has_session) {
             // The sender shares no lockspace with this node: it is leaving, has left or was evicted.
             // Acknowledge the packet so that it can finish.
             let body = Body::Ack(sequence.wrapping_add(1));
@@ -276,6 +297,9 @@ impl Manager {
         let Some((name, entry)) = self.lockspaces.iter_mut().find(|(_, entry)| entry.id == id) else {
             return;
         };
+        if self.has_kernel_peers && entry.lost.contains(&from) && !is_status_request(payload.as_ref()) {
+            return;
+        }
         match payload {
             Some(Body::Message { message, .. }) => entry.lockspace.receive(from, message, &mut effects),
             Some(Body::Rcom { rcom, .. }) => entry.lockspace.receive_rcom(from, rcom, &mut effects),
@@ -344,6 +368,7 @@ impl Manager {
             changes: entry.lockspace.change_count(),
             last_change: entry.last_change,
             clients: entry.clients.len(),
+            pending: None,
         });
         entries.collect()
     }
@@ -381,7 +406,8 @@ impl Manager {
         let has_kernel_peers: bool = self.has_kernel_peers;
         loop {
             let entry = self.entry_mut(name);
-            if !entry.is_started || entry.must_leave || !entry.lockspace.is_running() {
+            let is_admitted: bool = !has_kernel_peers || entry.group.is_admitted;
+            if !entry.is_started || !is_admitted || entry.must_leave || !entry.lockspace.is_running() {
                 return;
             }
             if entry.generation != entry.lockspace.generation() {
@@ -402,12 +428,21 @@ impl Manager {
             let Some((client, request)) = entry.deferred.pop_front() else { return };
             let mut effects = Vec::new();
             match request {
+                Some(ClientRequest::Plock { number, op, range }) if has_kernel_peers => {
+                    entry.group.plock_calls.push((client, PlockCall::Request { number, op, range }));
+                }
+                Some(ClientRequest::CancelPlock(number)) if has_kernel_peers => {
+                    entry.group.plock_calls.push((client, PlockCall::Cancel(number)));
+                }
                 Some(request) => {
                     if let Err(why) = entry.execute(client, request, &mut effects) {
                         out.push(refusal(client, &why));
                     }
                 }
-                None => entry.release_client(client, &mut effects),
+                None => {
+                    entry.group.plock_calls.extend(has_kernel_peers.then_some((client, PlockCall::Release)));
+                    entry.release_client(client, &mut effects);
+                }
             }
             self.perform_effects(name, effects, out);
         }
@@ -419,6 +454,9 @@ impl Manager {
         let mut effects = VecDeque::from(effects);
         while let Some(effect) = effects.pop_front() {
             match effect {
+                // A session with the node's next incarnation must not begin with packets for this one.
+                Effect::Send { to, .. }
+                    if self.has_kernel_peers && self.entry_mut(name).lost.contains(&to) => {}
                 Effect::Send { to, message } => self.send(to, Body::Message { lockspace: id, message }, out),
                 Effect::SendRcom { to, rcom } => {
                     self.send(to, Body::Rcom { lockspace: id, rcom }, out);
@@ -457,6 +495,9 @@ impl Manager {
             ),
             _ => true,
         };
+        if is_reliable && self.has_kernel_peers && !self.midcomms.contains_key(&to) {
+            return;
+        }
         let packet = if is_reliable {
             self.midcomms.entry(to).or_insert_with(|| MidcommsNode::new(self.me)).send(body)
         } else {
@@ -468,7 +509,7 @@ impl Manager {
     /// Sends FIN to peers that share no lockspace with this node any more. The node that leaves its last
     /// lockspace sends FIN first.
     fn close_unused_sessions(&mut self, out: &mut Vec<Output>) {
-        let leaves = self.lockspaces.values().all(|entry| !entry.was_started);
+        let leaves = self.lockspaces.values().all(|entry| !entry.was_started && !entry.group.is_in_group);
         for (node, session) in &mut self.midcomms {
             let is_shared = self.lockspaces.values().any(|entry| entry.lockspace.members().contains(node));
             if leaves || session.fin_received() && !is_shared {
@@ -497,14 +538,18 @@ impl LockspaceEntry {
             owners: BTreeMap::new(),
             orphans: BTreeSet::new(),
             deferred: VecDeque::new(),
+            group: GroupLink::default(),
         }
+    }
+
+    fn is_wanted(&self) -> bool {
+        (!self.clients.is_empty() || !self.orphans.is_empty()) && !self.must_leave
     }
 
     fn report(&self) -> LockspaceReport {
         let members = if self.was_started { self.lockspace.members().to_vec() } else { Vec::new() };
-        let is_used = !self.clients.is_empty() || !self.orphans.is_empty();
         LockspaceReport {
-            is_wanted: is_used && !self.must_leave,
+            is_wanted: self.is_wanted(),
             is_started: self.is_started,
             members,
             last_running_members: self.last_running_members.clone(),
@@ -529,6 +574,10 @@ impl LockspaceEntry {
         self.is_started = false;
         self.lockspace.stop();
     }
+}
+
+fn is_status_request(body: Option<&Body>) -> bool {
+    matches!(body, Some(Body::Rcom { rcom, .. }) if matches!(rcom.body, RcomBody::Status { .. }))
 }
 
 fn refusal(client: ClientId, why: &RequestError) -> Output {

@@ -11,6 +11,7 @@ use cluster_api::dlm::{FileRange, PlockOp, PlockResult};
 use cluster_format::NodeId;
 use cluster_format::dlm::{Plock, PlockKind, PlockMessage, directory_node, name_hash};
 
+use super::file_locks::{FileLocks, busy, plock_of, plock_status};
 use super::lockspace::Effect;
 use super::manager::ClientId;
 
@@ -50,58 +51,6 @@ struct MasteredFile {
     waiting: Vec<(NodeId, PlockMessage)>,
 }
 
-/// The granted locks on one file. No two of them conflict.
-#[derive(Clone, Debug, Default)]
-struct FileLocks(Vec<Plock>);
-
-fn is_same_owner(one: &Plock, other: &Plock) -> bool {
-    (one.node, one.owner) == (other.node, other.owner)
-}
-
-fn overlap(one: &Plock, other: &Plock) -> bool {
-    one.start <= other.end && other.start <= one.end
-}
-
-impl FileLocks {
-    /// A lock of another owner that conflicts with `wanted`.
-    fn conflict_with(&self, wanted: &Plock) -> Option<&Plock> {
-        let excludes = |lock: &&Plock| lock.exclusive == 1 || wanted.exclusive == 1;
-        self.0.iter().filter(excludes).find(|lock| overlap(lock, wanted) && !is_same_owner(lock, wanted))
-    }
-
-    /// Locks or unlocks the range for its owner, splitting the owner's overlapping locks as POSIX requires.
-    fn set(&mut self, lock: &Plock, is_locked: bool) {
-        let mut parts: Vec<Plock> = is_locked.then_some(*lock).into_iter().collect();
-        self.0.retain(|before| {
-            let changes = is_same_owner(before, lock) && overlap(before, lock);
-            if changes && before.start < lock.start {
-                parts.push(Plock { end: (lock.start.get() - 1).into(), ..*before });
-            }
-            if changes && before.end > lock.end {
-                parts.push(Plock { start: (lock.end.get() + 1).into(), ..*before });
-            }
-            !changes
-        });
-        parts.into_iter().for_each(|part| self.add(part));
-    }
-
-    /// Inserts a lock, merging it with adjacent locks of the same owner, process and type.
-    fn add(&mut self, mut lock: Plock) {
-        let follows = |one: &Plock, next: &Plock| one.end.get().checked_add(1) == Some(next.start.get());
-        self.0.retain(|other| {
-            let is_alike =
-                is_same_owner(other, &lock) && (other.exclusive, other.pid) == (lock.exclusive, lock.pid);
-            let joins = is_alike && (follows(other, &lock) || follows(&lock, other));
-            if joins {
-                lock.start = lock.start.get().min(other.start.get()).into();
-                lock.end = lock.end.get().max(other.end.get()).into();
-            }
-            !joins
-        });
-        self.0.push(lock);
-    }
-}
-
 impl Plocks {
     pub(super) fn new(me: NodeId, members: &[NodeId]) -> Self {
         Self {
@@ -134,7 +83,7 @@ impl Plocks {
     /// change must have arrived.
     pub(super) fn reclaim_locks(&mut self, out: &mut Vec<Effect>) {
         self.deferred.clear();
-        let locks: Vec<Plock> = self.local.values().flat_map(|locks| &locks.0).copied().collect();
+        let locks: Vec<Plock> = self.local.values().flat_map(FileLocks::iter).copied().collect();
         for lock in locks {
             self.last_request_id += 1;
             self.unconfirmed.insert(self.last_request_id);
@@ -176,16 +125,7 @@ impl Plocks {
             PlockOp::Unlock => PlockKind::Unlock,
             PlockOp::Test => PlockKind::Test,
         };
-        let lock = Plock {
-            inode: range.file.into(),
-            start: range.start.into(),
-            end: range.end.max(range.start).into(),
-            owner: range.owner.into(),
-            node: self.me.into(),
-            pid: range.pid.into(),
-            exclusive: u32::from(range.is_exclusive).into(),
-        };
-        self.submit(client, Some(number), kind, lock, out);
+        self.submit(client, Some(number), kind, plock_of(range, self.me), out);
     }
 
     fn submit(
@@ -230,7 +170,7 @@ impl Plocks {
             request.number = None;
         }
         let own = self.local.range((client, 0)..=(client, u64::MAX));
-        for lock in own.flat_map(|(_, locks)| &locks.0).copied().collect::<Vec<_>>() {
+        for lock in own.flat_map(|(_, locks)| locks.iter()).copied().collect::<Vec<_>>() {
             self.submit(client, None, PlockKind::Unlock, lock, out);
         }
     }
@@ -253,24 +193,14 @@ impl Plocks {
 
     /// All locks and waiters on the files that this node masters, and the local locks on other files.
     pub(super) fn status(&self) -> Vec<PlockStatus> {
-        let status = |lock: &Plock, is_waiting| PlockStatus {
-            file: lock.inode.get(),
-            start: lock.start.get(),
-            end: lock.end.get(),
-            is_exclusive: lock.exclusive == 1,
-            node: lock.node.get(),
-            pid: lock.pid.get(),
-            owner: lock.owner.get(),
-            is_waiting,
-        };
         let of_file = |file: &MasteredFile| {
-            let locks = file.locks.0.iter().map(|lock| status(lock, false));
+            let locks = file.locks.iter().map(|lock| plock_status(lock, false));
             locks
-                .chain(file.waiting.iter().map(|(_, message)| status(&message.lock, true)))
+                .chain(file.waiting.iter().map(|(_, message)| plock_status(&message.lock, true)))
                 .collect::<Vec<_>>()
         };
-        let own = self.local.values().flat_map(|locks| &locks.0);
-        let elsewhere = own.filter(|lock| self.master(lock) != self.me).map(|lock| status(lock, false));
+        let own = self.local.values().flat_map(FileLocks::iter);
+        let elsewhere = own.filter(|lock| self.master(lock) != self.me).map(|lock| plock_status(lock, false));
         self.files.values().flat_map(of_file).chain(elsewhere).collect()
     }
 
@@ -322,7 +252,7 @@ impl Plocks {
             file.locks.set(&waiter.lock, true);
             replies.push((node, PlockMessage { kind: PlockKind::Done, ..waiter }));
         }
-        if file.locks.0.is_empty() && file.waiting.is_empty() {
+        if file.locks.is_empty() && file.waiting.is_empty() {
             self.files.remove(&lock.inode.get());
         }
         for (node, reply) in replies {
@@ -339,18 +269,13 @@ impl Plocks {
             let key = (client, lock.inode.get());
             let locks = self.local.entry(key).or_default();
             locks.set(&lock, kind != PlockKind::Unlock);
-            if locks.0.is_empty() {
+            if locks.is_empty() {
                 self.local.remove(&key);
             }
         }
         let result = match message.kind {
             PlockKind::Done => PlockResult::Done,
-            PlockKind::Busy if !is_cancelled => PlockResult::Busy {
-                start: message.lock.start.get(),
-                end: message.lock.end.get(),
-                is_exclusive: message.lock.exclusive == 1,
-                pid: if message.lock.node == self.me { message.lock.pid.get() } else { 0 },
-            },
+            PlockKind::Busy if !is_cancelled => busy(&message.lock, self.me),
             _ => PlockResult::Cancelled,
         };
         match number {

@@ -9,8 +9,8 @@ use crate::NodeId;
 /// The maximum length of a packet (`DLM_MAX_SOCKET_BUFSIZE`).
 pub const PACKET_BYTES_MAX: usize = 4096;
 
-/// `DLM_HEADER_MAJOR | DLM_HEADER_MINOR`. Nodes with different major versions (the upper 16 bits) are
-/// incompatible.
+/// `DLM_HEADER_MAJOR | DLM_HEADER_MINOR`. Version 3.1, of kernels before 5.14, has no sequence numbers and is
+/// not supported.
 const VERSION: u32 = 0x0003_0002;
 
 /// The packet types in the DLM header's `h_cmd` field.
@@ -25,7 +25,7 @@ const PLOCK: u8 = 100;
 /// Why received bytes could not be decoded as a DLM packet.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum Malformed {
-    /// The header has an unsupported major version, or the bytes are not DLM traffic.
+    /// The header has an unsupported version, or the bytes are not DLM traffic.
     #[error("unsupported DLM protocol version {0:#x} (this release supports {VERSION:#x})")]
     Version(u32),
     /// The length is impossible for this type of packet.
@@ -255,7 +255,7 @@ impl Packet {
 
 impl Header {
     fn checked_length(&self) -> Result<usize, Malformed> {
-        if self.version.get() >> 16 != VERSION >> 16 {
+        if self.version.get() != VERSION {
             return Err(Malformed::Version(self.version.get()));
         }
         let bytes = usize::from(self.bytes.get());

@@ -2,21 +2,33 @@
 
 use std::io;
 use std::net::{IpAddr, TcpListener};
-use std::sync::{Arc, PoisonError};
+use std::sync::{Arc, MutexGuard, PoisonError};
+use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use cluster_api::dlm::ClientRequest;
-use cluster_api::dlm::admin::{Reply, Request};
+use cluster_api::dlm::admin::{LockspaceStatus, PlockStatus, Reply, Request};
+use cluster_format::NodeId;
 use control::{ControlError, Server};
 
-use super::send_queue::SendQueue;
-use super::{DlmService, PORT, RETRY_INTERVAL, Running};
+use super::controld::{ClusterInfo, ClusterInfoError, GroupState, UnfenceError, unfence};
+use super::{DlmService, RETRY_INTERVAL, Running, State};
 
 /// Why an administrative request was refused.
 #[derive(Debug, thiserror::Error)]
 enum AdminError {
-    #[error("cannot listen on port {PORT} of {address}: {source}")]
-    Listen { address: IpAddr, source: io::Error },
+    #[error("cannot listen on port {port} of {address}: {source}")]
+    Listen { address: IpAddr, port: u16, source: io::Error },
+    #[error(transparent)]
+    ClusterInfo(#[from] ClusterInfoError),
+    #[error(transparent)]
+    Unfence(#[from] UnfenceError),
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error("the cluster daemon fences the nodes: use `lockstep cluster confirm-off`")]
+    NotOnCorosync,
+    #[error("node {0} does not need fencing")]
+    NoFencingNeeded(NodeId),
     #[error(transparent)]
     ClientSocket(#[from] ControlError),
     #[error("cannot stop the lock manager; lockspaces still in use: {}", .0.join(", "))]
@@ -44,16 +56,15 @@ impl DlmService {
             Request::Stop => done(self.stop()),
             Request::Join(name) => done(self.pin_lockspace(name)),
             Request::Leave(name) => done(self.unpin_lockspace(&name)),
-            Request::Status => {
-                let state = self.state();
-                Reply::Status(state.run.as_ref().map(|_| state.manager.status()))
-            }
+            Request::FenceAck(node) => done(self.acknowledge_fencing(node)),
+            Request::Status => Reply::Status(self.state().status()),
+            Request::Controld => Reply::Controld(self.state().groups.as_ref().map(GroupState::status)),
             Request::Events => Reply::Events(self.state().events.iter().cloned().collect()),
             Request::Resources(name) => match self.state().manager.resources(&name) {
                 Some(resources) => Reply::Resources(resources),
                 None => refusal(AdminError::NoLockspace(name)),
             },
-            Request::Plocks(name) => match self.state().manager.plocks(&name) {
+            Request::Plocks(name) => match self.state().plocks(&name) {
                 Some(ranges) => Reply::Plocks(ranges),
                 None => refusal(AdminError::NoLockspace(name)),
             },
@@ -61,21 +72,41 @@ impl DlmService {
     }
 
     fn start(self: &Arc<Self>) -> Result<(), AdminError> {
+        if self.is_running() {
+            return Ok(());
+        }
+        let info: Option<ClusterInfo> = self.settings.as_ref().map(ClusterInfo::read).transpose()?;
+        self.settings.iter().try_for_each(|settings| unfence(&settings.fencing, self.me))?;
+        let groups: Option<GroupState> = info.as_ref().map(GroupState::new).transpose()?;
         let mut state = self.state();
         if state.run.is_some() {
             return Ok(());
         }
-        let own = self.addresses.get(&self.me).into_iter().flatten();
+        state.addresses.extend(info.iter().map(|info| (self.me, vec![info.address])));
+        let (own, port) = (state.addresses.get(&self.me).into_iter().flatten(), self.port());
         let listeners = own.map(|address| {
-            TcpListener::bind((*address, PORT))
-                .map(Arc::new)
-                .map_err(|source| AdminError::Listen { address: *address, source })
+            TcpListener::bind((*address, port)).map(Arc::new).map_err(|source| AdminError::Listen {
+                address: *address,
+                port,
+                source,
+            })
         });
         let listeners = listeners.collect::<Result<Vec<_>, _>>()?;
         let clients = Server::bind(&cluster_conf::dlm_client_socket())?;
         state.runs += 1;
         let number = state.runs;
-        state.run = Some(Running { number, listeners: listeners.clone(), clients: clients.stopper() });
+        (state.groups, state.was_abandoned) = (groups, false);
+        let corosync_thread: Option<JoinHandle<()>> =
+            self.settings.clone().zip(info).map(|(settings, info)| {
+                let dlm: Arc<Self> = Arc::clone(self);
+                std::thread::spawn(move || dlm.follow_corosync(number, &settings, info.token))
+            });
+        state.run = Some(Running {
+            number,
+            listeners: listeners.clone(),
+            clients: clients.stopper(),
+            corosync_thread,
+        });
         state.log_event("the lock manager has started".to_owned());
         drop(state);
         for listener in listeners {
@@ -97,6 +128,7 @@ impl DlmService {
         }
         let began = Instant::now();
         let mut state = self.state();
+        state.groups.iter_mut().for_each(|groups| groups.set_shutting_down(true));
         loop {
             let used: Vec<&str> = state
                 .reports
@@ -112,7 +144,9 @@ impl DlmService {
             };
             let waited = began.elapsed();
             if !used.is_empty() && waited >= timeout {
-                return Err(AdminError::InUse(used.into_iter().map(str::to_owned).collect()));
+                let used: Vec<String> = used.into_iter().map(str::to_owned).collect();
+                state.groups.iter_mut().for_each(|groups| groups.set_shutting_down(false));
+                return Err(AdminError::InUse(used));
             }
             if used.is_empty() && (state.manager.is_idle() || waited >= LEAVE_TIMEOUT) {
                 break;
@@ -120,16 +154,11 @@ impl DlmService {
             let waited = self.changed.wait_timeout(state, RETRY_INTERVAL);
             state = waited.unwrap_or_else(PoisonError::into_inner).0;
         }
-        let Some(run) = state.run.take() else { return Ok(()) };
-        run.clients.stop();
-        // Shutting down a listener wakes the thread that is blocked in accept.
-        run.listeners.iter().for_each(|listener| {
-            let _ = rustix::net::shutdown(listener, rustix::net::Shutdown::Both);
-        });
-        state.connections.values().for_each(|(_, queue)| queue.shutdown());
-        state.clients.values().for_each(SendQueue::shutdown);
-        let _ = std::fs::remove_file(cluster_conf::dlm_client_socket());
-        state.log_event("the lock manager has stopped".to_owned());
+        let corosync_thread: Option<JoinHandle<()>> = state.end_run();
+        drop(state);
+        if let Some(thread) = corosync_thread {
+            thread.join().expect("a panic ends the process");
+        }
         Ok(())
     }
 
@@ -150,12 +179,39 @@ impl DlmService {
         Ok(())
     }
 
+    fn acknowledge_fencing(self: &Arc<Self>, node: NodeId) -> Result<(), AdminError> {
+        let mut state: MutexGuard<'_, State> = self.state();
+        match self.drive_groups(&mut state, |controld, step| controld.acknowledge_fencing(node, step)) {
+            Some(true) => Ok(()),
+            Some(false) => Err(AdminError::NoFencingNeeded(node)),
+            None if self.settings.is_some() => Err(AdminError::NotRunning),
+            None => Err(AdminError::NotOnCorosync),
+        }
+    }
+
     fn unpin_lockspace(self: &Arc<Self>, name: &str) -> Result<(), AdminError> {
         let mut state = self.state();
         let number = state.pinned.remove(name).ok_or_else(|| AdminError::NoLockspace(name.to_owned()))?;
         self.drive(&mut state, |manager, out| manager.disconnect_client(number, out));
         self.publish_reports(&mut state);
         Ok(())
+    }
+}
+
+impl State {
+    fn status(&self) -> Option<Vec<LockspaceStatus>> {
+        let mut all: Vec<LockspaceStatus> = self.run.as_ref().map(|_| self.manager.status())?;
+        if let Some(groups) = &self.groups {
+            all.iter_mut().for_each(|status| groups.controld().complete_status(status));
+        }
+        Some(all)
+    }
+
+    fn plocks(&self, name: &str) -> Option<Vec<PlockStatus>> {
+        self.groups
+            .as_ref()
+            .and_then(|groups| groups.controld().plocks(name))
+            .or_else(|| self.manager.plocks(name))
     }
 }
 

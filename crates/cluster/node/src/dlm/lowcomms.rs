@@ -3,17 +3,19 @@
 //! Either side may connect. A node sends on one connection to a peer for as long as it lasts, and reads from
 //! all of them.
 
-use std::net::{TcpListener, TcpStream};
+use std::io;
+use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_format::NodeId;
-use cluster_format::dlm::{PACKET_BYTES_MAX, Packet};
-use rustix::net::{RecvFlags, recv};
+use cluster_format::dlm::{Malformed, PACKET_BYTES_MAX, Packet};
+use rustix::net::sockopt::{Timeout, set_socket_timeout};
+use rustix::net::{AddressFamily, RecvFlags, SocketFlags, SocketType, bind, connect, recv, socket_with};
 
 use super::send_queue::SendQueue;
-use super::{DlmService, PORT, State};
+use super::{DlmService, State};
 use crate::channel;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -21,12 +23,27 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The size of the receive buffer of each connection.
 const READ_BYTES: usize = 16 * PACKET_BYTES_MAX;
 
+fn connect_from(source: Option<IpAddr>, target: SocketAddr) -> io::Result<TcpStream> {
+    let Some(source) = source else { return TcpStream::connect_timeout(&target, CONNECT_TIMEOUT) };
+    let family: AddressFamily = if target.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
+    let socket: OwnedFd = socket_with(family, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;
+    bind(&socket, &SocketAddr::new(source, 0))?;
+    // The send timeout also limits connect(2).
+    set_socket_timeout(&socket, Timeout::Send, Some(CONNECT_TIMEOUT))?;
+    connect(&socket, &target)?;
+    set_socket_timeout(&socket, Timeout::Send, None)?;
+    Ok(socket.into())
+}
+
 impl DlmService {
     /// Accepts connections from other nodes until the socket is shut down.
     pub(super) fn listen(self: &Arc<Self>, listener: &TcpListener) {
         while let Ok((stream, caller)) = listener.accept() {
-            let found = self.addresses.iter().find(|(_, addresses)| addresses.contains(&caller.ip()));
-            let Some(node) = found.map(|(node, _)| *node).filter(|node| *node != self.me) else {
+            let is_caller = |(node, addresses): (&NodeId, &Vec<IpAddr>)| {
+                addresses.contains(&caller.ip()).then_some(*node)
+            };
+            let found: Option<NodeId> = self.state().addresses.iter().find_map(is_caller);
+            let Some(node) = found.filter(|node| *node != self.me) else {
                 tracing::warn!(%caller, "rejected a DLM connection from a host that is not a cluster node; check the firewall for port 21064");
                 continue;
             };
@@ -41,12 +58,14 @@ impl DlmService {
             return;
         }
         let dlm = Arc::clone(self);
+        let addresses: Vec<IpAddr> = state.addresses.get(&node).cloned().unwrap_or_default();
+        // The kernel accepts a connection only from the address that Corosync has for this node.
+        let source: Option<IpAddr> =
+            self.settings.as_ref().and_then(|_| state.addresses.get(&self.me)?.first().copied());
         std::thread::spawn(move || {
-            let addresses = dlm.addresses.get(&node).into_iter().flatten();
-            let mut reached = addresses.filter_map(|address| {
-                TcpStream::connect_timeout(&(*address, PORT).into(), CONNECT_TIMEOUT).ok()
-            });
-            let stream = reached.next();
+            let stream: Option<TcpStream> = addresses
+                .into_iter()
+                .find_map(|address| connect_from(source, (address, dlm.port()).into()).ok());
             dlm.state().connecting.remove(&node);
             if let Some(stream) = stream {
                 dlm.serve_connection(node, stream);
@@ -76,6 +95,9 @@ impl DlmService {
         drop(state);
         if let Err(why) = self.receive_packets(node, &socket) {
             tracing::error!(node, %why, "malformed DLM packet from a peer; stopped reading the connection. Check what sends to port 21064 on that node");
+            if let Malformed::Version(_) = why {
+                self.state().manager.reject_peer(node, &why.to_string());
+            }
         }
         let mut state = self.state();
         state.connections.remove(&number);
@@ -84,11 +106,7 @@ impl DlmService {
         }
     }
 
-    fn receive_packets(
-        self: &Arc<Self>,
-        node: NodeId,
-        socket: &OwnedFd,
-    ) -> Result<(), cluster_format::dlm::Malformed> {
+    fn receive_packets(self: &Arc<Self>, node: NodeId, socket: &OwnedFd) -> Result<(), Malformed> {
         let (mut bytes, mut filled) = (vec![0; READ_BYTES], 0);
         loop {
             match recv(socket, &mut bytes[filled..], RecvFlags::empty()) {

@@ -1,18 +1,17 @@
 //! The Corosync backend: takes membership and quorum from a local Corosync 3.
 
-mod library;
-
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use cluster_engine::corosync::CorosyncEvent;
+use cluster_engine::dlm::controld::LeaveReason;
 use cluster_format::{Heartbeat, Member};
 
 use super::absences::UNKNOWN_INCARNATION;
 use super::{AbsenceState, Node};
+use crate::corosync::{self, CorosyncError, GroupEvent, Process, ProcessGroup, Quorum};
 use crate::membership::MembershipBackend;
-use library::{CallbackEvent, CorosyncError, Group, Process};
 
 /// The closed process group (CPG) that the daemons of all nodes join.
 const GROUP: &str = "lockstep";
@@ -61,7 +60,7 @@ impl Node {
     pub(super) fn follow_corosync(&self, shutdown: &AtomicBool) {
         let mut last_error: Option<CorosyncError> = None;
         while !shutdown.load(Relaxed) {
-            let Err(why) = Group::join(GROUP).and_then(|group| self.follow(group, shutdown)) else { return };
+            let Err(why) = self.follow(shutdown) else { return };
             // Without Corosync this node has no quorum, and stops its resources.
             self.handle_corosync_event(CorosyncEvent::Quorate(false));
             if last_error.as_ref() != Some(&why) {
@@ -83,27 +82,34 @@ impl Node {
         });
     }
 
-    fn follow(&self, group: Group, shutdown: &AtomicBool) -> Result<(), CorosyncError> {
+    fn follow(&self, shutdown: &AtomicBool) -> Result<(), CorosyncError> {
+        let (group, quorum): (ProcessGroup, Quorum) =
+            (ProcessGroup::connect(GROUP.as_bytes())?, Quorum::connect()?);
+        while !group.join()? {
+            std::thread::sleep(RETRY_INTERVAL);
+        }
         let known = group.own_node()?;
         if known != self.id {
             return Err(CorosyncError::NodeId { actual: known, configured: self.id });
         }
         let (mut ring_state, mut waits_since) = (RingState::default(), Some(Instant::now()));
         while !shutdown.load(Relaxed) {
-            for callback in group.wait(self.settings.config().heartbeat_interval)? {
+            corosync::wait(&[group.socket(), quorum.socket()], self.settings.config().heartbeat_interval);
+            for callback in group.events()? {
                 match callback {
-                    CallbackEvent::Quorate(is_quorate, ring) => ring_state.quorum = (is_quorate, ring),
-                    CallbackEvent::Ring(number) => {
+                    GroupEvent::Ring(number) => {
                         (ring_state.ring, ring_state.is_new, ring_state.waits_for_ring) =
                             (number, true, false);
                     }
-                    CallbackEvent::ConfigChange { members, left, is_node_lost } => {
-                        ring_state.waits_for_ring |= is_node_lost;
+                    GroupEvent::ConfigChange { members, left, .. } => {
+                        ring_state.waits_for_ring |=
+                            left.iter().any(|(_, why)| *why == LeaveReason::NodeDown);
                         ring_state.members = members.into_iter().map(member).collect();
-                        ring_state.left.extend(left.into_iter().map(member));
+                        let left = left.into_iter().filter(|(_, why)| *why == LeaveReason::Left);
+                        ring_state.left.extend(left.map(|(process, _)| member(process)));
                         ring_state.is_new = true;
                     }
-                    CallbackEvent::Message(bytes) => {
+                    GroupEvent::Message(_, bytes) => {
                         ring_state
                             .take_change()
                             .into_iter()
@@ -116,8 +122,11 @@ impl Node {
                     }
                 }
             }
+            if let Some(latest) = quorum.events()?.pop() {
+                ring_state.quorum = (latest.is_quorate, latest.ring);
+            }
             ring_state.take_change().into_iter().for_each(|event| self.handle_corosync_event(event));
-            group.ping()?;
+            quorum.ping()?;
             self.handle_corosync_event(CorosyncEvent::Quorate(ring_state.is_quorate()));
             self.flush_outbox(&group)?;
             if waits_since.take_if(|since| since.elapsed() >= self.state().options.dc_deadtime).is_some() {
@@ -125,12 +134,12 @@ impl Node {
             }
         }
         if !self.is_silent() {
-            group.leave();
+            let _ = group.leave();
         }
         Ok(())
     }
 
-    fn flush_outbox(&self, group: &Group) -> Result<(), CorosyncError> {
+    fn flush_outbox(&self, group: &ProcessGroup) -> Result<(), CorosyncError> {
         let mut state = self.state();
         while let Some(heartbeat) = state.corosync_outbox.first() {
             if !group.multicast(&heartbeat.encode())? {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_api::dlm::admin;
 use cluster_api::{membership, resources};
 use control::Client;
 use gfs2_fs::LockDlm;
@@ -20,7 +21,7 @@ pub enum JoinError {
     #[error("the lock table `{0}` is not CLUSTER:NAME; change it with `tunegfs2 -o locktable=CLUSTER:NAME`")]
     InvalidLockTable(String),
     #[error(
-        "the file system was made for a cluster, but the cluster daemon is not running on this node; start it or, if no other node has the file system mounted, use `-o lockproto=lock_nolock`"
+        "the file system was made for a cluster, but the cluster daemon is not running on this node, nor is dlm_controld; start one or, if no other node has the file system mounted, use `-o lockproto=lock_nolock`"
     )]
     NoCluster,
     #[error("the file system belongs to the cluster `{theirs}`, but this node is in `{ours}`")]
@@ -45,15 +46,11 @@ pub enum JoinError {
 pub fn join(table: &str, waits: Option<&dyn Fn(&str)>) -> Result<Arc<LockDlm>, JoinError> {
     let (theirs, name) =
         table.split_once(':').ok_or_else(|| JoinError::InvalidLockTable(table.to_owned()))?;
-    let mut daemon =
-        Client::connect(&cluster_conf::socket(), CONNECT_TIMEOUT).map_err(|_| JoinError::NoCluster)?;
-    let membership::Reply::Status(status) = daemon.call(&membership::Request::Status)? else {
-        return Err(JoinError::NoCluster);
-    };
-    if status.cluster != theirs {
-        return Err(JoinError::OtherCluster { theirs: theirs.to_owned(), ours: status.cluster });
+    let (ours, is_quorate): (String, bool) = cluster().ok_or(JoinError::NoCluster)?;
+    if ours != theirs {
+        return Err(JoinError::OtherCluster { theirs: theirs.to_owned(), ours });
     }
-    if status.write_lease_ms.is_none() {
+    if !is_quorate {
         waits.ok_or(JoinError::NoQuorum)?("until the cluster has quorum on this node");
     }
     let socket: DlmSocket =
@@ -66,6 +63,21 @@ pub fn join(table: &str, waits: Option<&dyn Fn(&str)>) -> Result<Arc<LockDlm>, J
 pub fn exclude_others(table: &str) -> Result<(), JoinError> {
     let is_refused: bool = join(table, None).is_ok_and(|dlm| dlm.exclude_other_nodes() == Ok(false));
     if is_refused { Err(JoinError::MountedByOthers) } else { Ok(()) }
+}
+
+/// The cluster's name and whether this node has quorum, from the cluster daemon or else from `dlm_controld`.
+fn cluster() -> Option<(String, bool)> {
+    if let Ok(mut daemon) = Client::connect(&cluster_conf::socket(), CONNECT_TIMEOUT) {
+        let membership::Reply::Status(status) = daemon.call(&membership::Request::Status).ok()? else {
+            return None;
+        };
+        return Some((status.cluster, status.write_lease_ms.is_some()));
+    }
+    let mut daemon: Client = Client::connect(&cluster_conf::dlm_admin_socket(), CONNECT_TIMEOUT).ok()?;
+    let admin::Reply::Controld(Some(status)) = daemon.call(&admin::Request::Controld).ok()? else {
+        return None;
+    };
+    Some((status.cluster, status.is_quorate))
 }
 
 /// Connects to the local lock manager. If the cluster is configured to start it, as after a boot, and `waits`

@@ -23,6 +23,12 @@ const STEPS: [(u32, u32); 4] = [(0x1, 0x2), (0x4, 0x8), (0x10, 0x20), (0x40, 0x8
 /// Asks for the slot table in a status reply (`DLM_RSF_NEED_SLOTS`).
 const NEEDS_SLOTS: u32 = 1;
 
+/// The result in a status reply from a kernel that has not started the lockspace yet (`-ESRCH`).
+const NOT_READY: u32 = -3_i32 as u32;
+
+/// `DLM_LSFL_NODIR`.
+const NO_DIRECTORY: u32 = 1;
+
 /// Marks a master that has left. No node has this id.
 const NO_MASTER: NodeId = 0;
 
@@ -42,6 +48,8 @@ pub(super) struct Recovering {
     pub(super) deferred: Vec<(NodeId, Message)>,
     /// Conversions whose master died before replying, to be repeated after recovery.
     conversions: Vec<(u32, Mode, Flags, Lvb)>,
+    /// How a member's lockspace differs from this one. Recovery does not proceed with such a member.
+    incompatibility: Option<String>,
 }
 
 #[derive(Clone, Debug)]
@@ -66,6 +74,11 @@ impl Lockspace {
     /// Whether lock operations are accepted, which is the case unless the lockspace is stopped or recovering.
     pub fn is_running(&self) -> bool {
         self.recovering.is_none()
+    }
+
+    /// Why the current recovery cannot complete, if a member's lockspace has another configuration.
+    pub fn incompatibility(&self) -> Option<String> {
+        self.recovering.as_ref()?.incompatibility.clone()
     }
 
     /// Begins recovery with a new member list.
@@ -240,6 +253,12 @@ impl Lockspace {
     ) {
         let Some(recovering) = &mut self.recovering else { return };
         if let RcomBody::StatusReply(status) = body {
+            if result == NOT_READY {
+                return;
+            }
+            if let Some(difference) = difference(&status) {
+                return recovering.incompatibility = Some(format!("node {from} {difference}"));
+            }
             recovering.reports.insert(from, result);
             self.slots.record_report(from, status.slot, status.generation);
             self.slots.accept_assignment(self.me, status.generation, &status.slots);
@@ -481,6 +500,21 @@ impl Lockspace {
                 out.push(Effect::Completion(number, LockResult::Cancelled));
             }
         }
+    }
+}
+
+/// How the configuration in a member's status reply differs from the only one that this node supports.
+fn difference(config: &RcomConfig) -> Option<String> {
+    if config.lvb_bytes != LVB_BYTES as u32 {
+        Some(format!(
+            "uses lock value blocks of {} bytes, but only {LVB_BYTES} are supported",
+            config.lvb_bytes
+        ))
+    } else if config.flags & NO_DIRECTORY != 0 {
+        Some("uses the lockspace without a resource directory (nodir), which is unsupported".to_owned())
+    } else {
+        (config.flags != 0)
+            .then(|| format!("uses the lockspace flags {:#x}, which are unsupported", config.flags))
     }
 }
 

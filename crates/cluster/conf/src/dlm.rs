@@ -1,0 +1,135 @@
+//! dlm.conf(5): the options of `dlm_controld`, and its fence devices.
+
+mod devices;
+mod options;
+
+use std::io::ErrorKind;
+use std::path::Path;
+use std::time::Duration;
+
+use conf::{Files, ReadError, Sources, nearest};
+
+pub use devices::{DlmFenceAgent, DlmFencing};
+pub use options::{DLM_OPTIONS, DlmOption, DlmValue};
+
+/// The path of `dlm_controld`'s configuration file, which is optional.
+pub const DLM_CONF: &str = "/etc/dlm/dlm.conf";
+
+/// The kernel DLM's port (`DLM_DEFAULT_TCP_PORT`).
+pub const DLM_PORT: u16 = 21064;
+
+/// Why the lock manager's settings cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum DlmConfError {
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    /// A setting is unknown, invalid or unsupported.
+    #[error("{0}")]
+    Setting(String),
+}
+
+/// The settings from dlm.conf and the command line. The fields have the options' names.
+#[derive(Clone, Debug)]
+pub struct DlmSettings {
+    pub daemon_debug: bool,
+    pub foreground: bool,
+    pub debug_logfile: bool,
+    pub plock_debug: bool,
+    /// `protocol` is `tcp`. With `detect`, `dlm_controld` uses SCTP if Corosync has several links.
+    pub is_tcp_forced: bool,
+    pub port: u16,
+    pub post_join_delay: Duration,
+    pub enable_fencing: bool,
+    pub enable_concurrent_fencing: bool,
+    pub enable_startup_fencing: bool,
+    pub repeat_failed_fencing: bool,
+    pub enable_quorum_fencing: bool,
+    pub enable_quorum_lockspace: bool,
+    pub fencing: DlmFencing,
+}
+
+impl Default for DlmSettings {
+    fn default() -> Self {
+        Self {
+            daemon_debug: false,
+            foreground: false,
+            debug_logfile: false,
+            plock_debug: false,
+            is_tcp_forced: false,
+            port: DLM_PORT,
+            post_join_delay: Duration::from_secs(30),
+            enable_fencing: true,
+            enable_concurrent_fencing: false,
+            enable_startup_fencing: true,
+            repeat_failed_fencing: true,
+            enable_quorum_fencing: true,
+            enable_quorum_lockspace: true,
+            fencing: DlmFencing::default(),
+        }
+    }
+}
+
+impl DlmSettings {
+    /// Reads the file at `path`, if there is one. `overrides` are the names and values of the command line's
+    /// options, which replace those in the file.
+    ///
+    /// # Errors
+    /// If the file is unreadable, or a setting is unknown, invalid or unsupported.
+    pub fn read(files: &dyn Files, path: &Path, overrides: &[(&str, &str)]) -> Result<Self, DlmConfError> {
+        let (mut settings, mut sources): (Self, Sources) = (Self::default(), Sources::new());
+        match sources.read(files, path) {
+            Ok(file) => settings.parse(sources.text(file), path, overrides).map_err(DlmConfError::Setting)?,
+            Err(ReadError::System { source, .. }) if source.kind() == ErrorKind::NotFound => {}
+            Err(why) => return Err(why.into()),
+        }
+        for (name, value) in overrides {
+            let option: Result<&DlmOption, String> =
+                DlmOption::find(name).ok_or_else(|| format!("unknown option `{name}`"));
+            option
+                .and_then(|option| option.apply(Some(value), &mut settings))
+                .map_err(DlmConfError::Setting)?;
+        }
+        Ok(settings)
+    }
+
+    /// An error names the line without showing it, because a fence device's can have a password.
+    fn parse(&mut self, text: &str, path: &Path, overrides: &[(&str, &str)]) -> Result<(), String> {
+        for (number, line) in (1..).zip(text.lines().map(str::trim)) {
+            if !line.is_empty() && !line.starts_with('#') {
+                self.parse_line(line, overrides)
+                    .map_err(|why| format!("{}:{number}: {why}", path.display()))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn parse_line(&mut self, line: &str, overrides: &[(&str, &str)]) -> Result<(), String> {
+        let (key, rest): (&str, &str) = line.split_at(line.find([' ', '\t', '=']).unwrap_or(line.len()));
+        let words: Vec<&str> = rest.split_whitespace().collect();
+        let unsupported = |what: &str, why: &str| Err(format!("{what} is unsupported: {why}"));
+        match key {
+            _ if devices::KEYWORDS.contains(&key) => self.fencing.parse_line(key, &words),
+            "lockspace" => match words.iter().skip(1).find(|word| **word != "nodir=0") {
+                Some(word) => unsupported(word, "every lockspace has a resource directory"),
+                None => Ok(()),
+            },
+            "master" => unsupported("`master`", "all members have the same weight in the resource directory"),
+            "node" => match words.iter().find(|word| !word.starts_with("id=") && **word != "mark=0") {
+                Some(word) => unsupported(word, "the DLM's sockets are not marked"),
+                None => Ok(()),
+            },
+            _ if overrides.iter().any(|(name, _)| *name == key) => Ok(()),
+            _ => {
+                let Some(option) = DlmOption::find(key) else {
+                    let names = DLM_OPTIONS.iter().map(DlmOption::name).chain(devices::KEYWORDS);
+                    let hint: Option<String> =
+                        nearest(key, names).map(|name| format!("; did you mean `{name}`?"));
+                    return Err(format!("unknown option `{key}`{}", hint.unwrap_or_default()));
+                };
+                let value: &str = rest.split('#').next().unwrap_or_default().trim();
+                let value: &str = value.strip_prefix('=').unwrap_or(value).trim_start();
+                option.apply(Some(value).filter(|value| !value.is_empty()), self)
+            }
+        }
+    }
+}

@@ -1,0 +1,168 @@
+//! `dlm_controld`: the lock manager as a service of its own, beside Corosync and Pacemaker.
+
+use std::ffi::OsString;
+use std::fs::File;
+use std::io::{self, PipeWriter, Read, Write};
+use std::path::Path;
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use clap::{Arg, ArgMatches, Command};
+use cluster_api::dlm::admin::{Reply, Request};
+use cluster_conf::{DLM_CONF, DLM_OPTIONS, DlmConfError, DlmOption, DlmSettings, DlmValue};
+use conf::FileSystem;
+use control::{Server, readiness};
+use tracing::level_filters::LevelFilter;
+
+use crate::daemon::{DaemonError, bind, shutdown_flag};
+use crate::dlm::{ClusterInfo, DlmService};
+use crate::{real_time, roles};
+
+/// How often the main thread looks for a signal, and for the end of the lock manager.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// What the daemon writes to the process that started it, in place of an error message.
+const READY: &str = "\0";
+
+/// The clap definition of `dlm_controld`, from the table of its options.
+pub fn command_line() -> Command {
+    let argument = |option: &DlmOption| {
+        let argument: Arg =
+            Arg::new(option.name()).long(option.name()).short(option.letter()).help(option.description());
+        match option.value() {
+            DlmValue::Flag => {
+                argument.value_name("0|1").num_args(0..=1).require_equals(true).default_missing_value("1")
+            }
+            DlmValue::Switch => argument.value_name("0|1"),
+            DlmValue::Number => argument.value_name("NUMBER"),
+            DlmValue::Protocol => argument.value_name("PROTOCOL"),
+        }
+    };
+    Command::new("dlm_controld")
+        .about("Run the lock manager on Corosync, in one cluster with nodes that use the kernel's DLM")
+        .after_help(
+            "Each option can also be set in /etc/dlm/dlm.conf, as NAME=VALUE. The command line has precedence. \
+             SIGTERM ends the daemon, unless a lockspace is in use.",
+        )
+        .version(env!("CARGO_PKG_VERSION"))
+        .args_override_self(true)
+        .args(DLM_OPTIONS.iter().map(argument))
+}
+
+/// Runs `dlm_controld` with the arguments that follow the command name.
+pub fn dlm_controld(args: Vec<OsString>) -> ExitCode {
+    let matches: ArgMatches = cli::matches(command_line(), args, 1);
+    let given =
+        |option: &DlmOption| Some((option.name(), matches.get_one::<String>(option.name())?.as_str()));
+    let overrides: Vec<(&str, &str)> = DLM_OPTIONS.iter().filter_map(given).collect();
+    let mut starter: Option<PipeWriter> = None;
+    let settings: Result<DlmSettings, DlmConfError> =
+        DlmSettings::read(&FileSystem, Path::new(DLM_CONF), &overrides);
+    let result: Result<(), DaemonError> = settings.map_err(DaemonError::from).and_then(|settings| {
+        if !settings.foreground && !settings.daemon_debug {
+            starter = Some(daemonize()?);
+        }
+        run(settings, &mut starter)
+    });
+    let Err(why) = result else { return ExitCode::SUCCESS };
+    let message: String = format!("dlm_controld: {}\n", why.to_string().trim_end());
+    match starter {
+        Some(mut starter) => drop(starter.write_all(message.as_bytes())),
+        None => eprint!("{message}"),
+    }
+    ExitCode::FAILURE
+}
+
+/// Continues in a child process with a session of its own. The parent exits as soon as the returned pipe is
+/// closed: with 0 after [`READY`], and otherwise with the error message that it has read.
+fn daemonize() -> io::Result<PipeWriter> {
+    let (mut reader, writer): (io::PipeReader, PipeWriter) = io::pipe()?;
+    // SAFETY: the process has no other thread yet.
+    match unsafe { libc::fork() } {
+        -1 => Err(io::Error::last_os_error()),
+        0 => {
+            rustix::process::setsid()?;
+            std::env::set_current_dir("/")?;
+            let null: File = File::options().read(true).write(true).open("/dev/null")?;
+            rustix::stdio::dup2_stdin(&null)?;
+            rustix::stdio::dup2_stdout(&null)?;
+            rustix::stdio::dup2_stderr(&null)?;
+            Ok(writer)
+        }
+        _ => {
+            drop(writer);
+            let mut message: String = String::new();
+            reader.read_to_string(&mut message)?;
+            match message.as_str() {
+                READY => std::process::exit(0),
+                "" => eprintln!("dlm_controld: the daemon has exited while it started; see its log"),
+                _ => eprint!("{message}"),
+            }
+            std::process::exit(1)
+        }
+    }
+}
+
+fn start_log(settings: &DlmSettings, is_detached: bool) {
+    let is_verbose: bool = settings.daemon_debug || settings.debug_logfile || settings.plock_debug;
+    let log: logging::Log = logging::Log::new("lockstep-dlm_controld");
+    let log: logging::Log = if is_detached { log.or_default_file() } else { log };
+    if let Err(error) = log.level(if is_verbose { LevelFilter::DEBUG } else { LevelFilter::INFO }).start() {
+        eprintln!("dlm_controld: {error}");
+    }
+}
+
+fn run(settings: DlmSettings, starter: &mut Option<PipeWriter>) -> Result<(), DaemonError> {
+    // `ocf:pacemaker:controld` finds the daemon by this name.
+    rustix::thread::set_name(c"dlm_controld").map_err(io::Error::from)?;
+    capabilities::restrict(capabilities::Daemon::DlmControld);
+    start_log(&settings, starter.is_some());
+    real_time::lock_memory();
+    let is_signalled: Arc<AtomicBool> = shutdown_flag()?;
+    let server: Server = bind(&cluster_conf::dlm_admin_socket())?;
+    let result: Result<(), DaemonError> = serve(&server, settings, &is_signalled, starter);
+    let _ = std::fs::remove_file(cluster_conf::dlm_admin_socket());
+    result
+}
+
+fn serve(
+    server: &Server,
+    settings: DlmSettings,
+    is_signalled: &AtomicBool,
+    starter: &mut Option<PipeWriter>,
+) -> Result<(), DaemonError> {
+    let me: u32 = ClusterInfo::read(&settings)?.options.me;
+    let dlm: Arc<DlmService> = DlmService::on_corosync(me, settings, || (u64::MAX, 0));
+    if let Reply::Refused(why) = dlm.handle_request(Request::Start) {
+        return Err(DaemonError::LockManager(why));
+    }
+    let reporter: Arc<DlmService> = Arc::clone(&dlm);
+    let _registration: observe::Registration =
+        observe::serve(observe::Program::Cluster, "", move || reporter.report());
+    readiness::notify("READY=1");
+    if let Some(mut starter) = starter.take() {
+        let _ = starter.write_all(READY.as_bytes());
+    }
+    std::thread::scope(|scope| {
+        let serving =
+            scope.spawn(|| server.serve_with_roles(roles::locks, |_, request| dlm.handle_request(request)));
+        while dlm.is_running() {
+            std::thread::sleep(POLL_INTERVAL);
+            if is_signalled.swap(false, Relaxed)
+                && let Reply::Refused(why) = dlm.handle_request(Request::Stop)
+            {
+                tracing::warn!(why, "ignored a signal to exit; unmount GFS2 first");
+            }
+        }
+        server.stopper().stop();
+        serving.join().expect("request handlers do not panic")
+    })?;
+    if dlm.was_abandoned() {
+        Err(DaemonError::LockManager("the connection to Corosync was lost".to_owned()))
+    } else {
+        Ok(())
+    }
+}
