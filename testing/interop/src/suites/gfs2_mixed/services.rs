@@ -17,13 +17,13 @@ pub fn start_corosync(node: &Node, members: usize) -> anyhow::Result<()> {
     .map(drop)
 }
 
-/// Starts the node's `dlm_controld` with extra `options`. A kernel mount would fail until the daemon answers,
-/// whereas Lockstep's waits for it.
+/// Starts the node's `dlm_controld` with extra `options`. A kernel mount would fail until the daemon has
+/// configured the local address, whereas Lockstep's waits for it.
 pub fn start_dlm(node: &Node, options: &str) -> anyhow::Result<()> {
     let (program, wait) = match node.is_kernel() {
         true => (
             "dlm_controld",
-            "until dlm_tool status 2>/dev/null | grep -q 'fence_init\\|fence_pid'; do sleep 0.2; done",
+            "until grep -qs 1 /sys/kernel/config/dlm/cluster/comms/*/local; do sleep 0.2; done",
         ),
         false => (
             "lockstep dlm_controld",
