@@ -70,10 +70,11 @@ pub fn freeze(cluster: &mut Cluster, actor: usize, other: usize) -> anyhow::Resu
         let writer = Job::start(&other, &format!("mkdir $top/late-{round}; echo made"))?;
         writer.ensure_blocked_before("made")?;
         output(Command::new("cmp").arg(cluster.disk()).arg(&copy)).context("the frozen disk has changed")?;
-        // A frozen kernel node keeps its changes of the free space in its own `statfs_change` file.
-        gfs2_fsck::check(&copy, STATFS).context("the copy of the frozen disk")?;
         actor.run(thaw)?;
         writer.wait()?;
+        // fsck.gfs2 calls sync(2), which would have waited for the thaw.
+        // A frozen kernel node keeps its changes of the free space in its own `statfs_change` file.
+        gfs2_fsck::check(&copy, STATFS).context("the copy of the frozen disk")?;
     }
     workload.advance(50)?;
     workload.check().map(drop)

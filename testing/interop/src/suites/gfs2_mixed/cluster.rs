@@ -246,6 +246,13 @@ impl Cluster {
         Ok(actor)
     }
 
+    /// Makes each kernel node drop its copy of the `statfs` file. A kernel that has replayed a journal keeps that
+    /// block cached without its glock, and would overwrite the next node's update, whatever its implementation.
+    pub fn refresh_statfs(&self) -> anyhow::Result<()> {
+        let kernels = self.nodes().into_iter().filter(|node| node.is_kernel());
+        kernels.into_iter().try_for_each(|node| node.run("echo 1 >/sys/fs/gfs2/$table/statfs_sync").map(drop))
+    }
+
     /// Leaves the logs of the node `id` out of the final check, because the scenario provokes a fault there.
     pub fn excuse_logs(&mut self, id: usize) {
         let node = self.node(id);

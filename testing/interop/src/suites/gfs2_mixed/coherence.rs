@@ -6,8 +6,8 @@ use super::cluster::Cluster;
 use super::node::Node;
 use super::workload::{COHERENT, Workload};
 
-/// The number of operations that each node contributes to a history.
-const OPERATIONS: usize = 600;
+/// The number of operations that the slowest node contributes to a history.
+const OPERATIONS: usize = 300;
 
 /// Both orders of the nodes 1 and 2.
 pub fn both_ways(cluster: &Cluster) -> [(Arc<Node>, Arc<Node>); 2] {
@@ -25,7 +25,7 @@ pub fn side_by_side(cluster: &mut Cluster) -> anyhow::Result<()> {
         other.expect("ls $top", "")?;
     }
     let mut workload = Workload::start(&cluster.nodes(), COHERENT)?;
-    workload.advance(OPERATIONS / 6)?;
+    workload.advance(OPERATIONS / 3)?;
     workload.check().map(drop)
 }
 

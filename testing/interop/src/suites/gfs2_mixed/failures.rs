@@ -90,6 +90,7 @@ fn fails_under_load(
     let actor = cluster.await_fencing(victim)?;
     ensure!(actor == cluster.nodes()[0].id(), "node {actor} has fenced, and is not the lowest survivor");
     workload.advance(OPERATIONS)?;
+    cluster.refresh_statfs()?;
     cluster.on_all(|node| churn.check(node))?;
     workload.join(&cluster.rejoin(victim, implementation)?)?;
     workload.advance(OPERATIONS)?;

@@ -23,7 +23,8 @@ type Change = fn(&mut Cluster, usize, Implementation) -> anyhow::Result<Arc<Node
 
 /// Each machine keeps running, and so does its Corosync.
 pub fn in_place(cluster: &mut Cluster) -> anyhow::Result<()> {
-    there_and_back(cluster, |cluster, id, implementation| {
+    // Lockstep's writable shared mappings need Linux 6.6, and these machines run 6.1.
+    there_and_back(cluster, "data,names,listing,locks", |cluster, id, implementation| {
         let node = cluster.node(id);
         let show = |line: &str| cluster.transcript().show(&format!("node{id}# [{line}]"));
         show("systemctl stop dlm");
@@ -41,7 +42,7 @@ pub fn in_place(cluster: &mut Cluster) -> anyhow::Result<()> {
 
 /// Each machine leaves the cluster, and another takes its name and address.
 pub fn by_replacement(cluster: &mut Cluster) -> anyhow::Result<()> {
-    there_and_back(cluster, |cluster, id, implementation| {
+    there_and_back(cluster, COHERENT, |cluster, id, implementation| {
         shut_down(&cluster.node(id))?;
         cluster.start(&[(id, implementation)])?;
         Ok(cluster.node(id))
@@ -50,13 +51,13 @@ pub fn by_replacement(cluster: &mut Cluster) -> anyhow::Result<()> {
 
 /// No worker may see an error, and their history must be linearizable from the first mount to the last. Each
 /// node that joins also verifies a tree that the previous one has changed, and changes it further.
-fn there_and_back(cluster: &mut Cluster, change: Change) -> anyhow::Result<()> {
+fn there_and_back(cluster: &mut Cluster, kinds: &str, change: Change) -> anyhow::Result<()> {
     let churn =
         |turn: usize| format!("mkdir -p $top/tree; $interop tree churn $top/tree --seed 80 --from {turn}");
     cluster.transcript().show("\n== Three kernel nodes");
     cluster.format_and_mount()?;
     cluster.node(1).run(&churn(0))?;
-    let mut workload = Workload::start(&cluster.nodes(), COHERENT)?;
+    let mut workload = Workload::start(&cluster.nodes(), kinds)?;
     workload.advance(OPERATIONS)?;
     cluster.transcript().show(&workload.progress()?);
     let steps =
