@@ -57,6 +57,9 @@ pub struct Work {
     /// Number of concurrent threads
     #[arg(long, default_value_t = 2)]
     pub threads: u32,
+    /// The longest pause between two operations of a thread
+    #[arg(long, value_name = "US", default_value_t = 2000)]
+    pub pause_us: u64,
     /// The workloads to run
     #[arg(long, value_delimiter = ',', required = true)]
     pub kinds: Vec<Kind>,
@@ -74,9 +77,6 @@ const NAMES: u32 = 3;
 /// The size of each file that the linearizability test overwrites and reads as a whole: one page, so that
 /// both are atomic.
 const FILE_BYTES: usize = 4096;
-
-/// The maximum pause between two operations of a thread.
-const PAUSE_US: u64 = 2000;
 
 struct Thread<'a> {
     work: &'a Work,
@@ -195,7 +195,7 @@ impl<'a> Thread<'a> {
                     break;
                 }
             }
-            std::thread::sleep(Duration::from_micros(fastrand::u64(0..PAUSE_US)));
+            std::thread::sleep(Duration::from_micros(fastrand::u64(0..=self.work.pause_us)));
         }
         Ok(())
     }

@@ -19,6 +19,7 @@ const DEFAULT_INTEROP: &[(&str, &str)] = &[
     ("drbd", "role-swap"),
     ("gfs2", "in-turns"),
     ("gfs2-shared", "power-cut"),
+    ("gfs2-mixed", "side-by-side"),
     ("gluster-servers", "ours-and-the-originals"),
     ("gluster-client", "both-clients-at-once"),
     ("gluster-disperse", "fragments-2+1-on-theirs"),

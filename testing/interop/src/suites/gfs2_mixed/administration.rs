@@ -48,6 +48,7 @@ pub fn add_journal(cluster: &mut Cluster) -> anyhow::Result<()> {
     cluster.cut_power(3)?;
     cluster.await_fencing(3)?;
     cluster.on_all(|node| node.expect("wc -l <$top/new/file", "1000"))?;
+    cluster.refresh_statfs()?;
     cluster.rejoin(3, third.implementation())?.run("rm -r $top/new").map(drop)
 }
 

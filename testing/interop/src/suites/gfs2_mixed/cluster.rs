@@ -66,6 +66,8 @@ pub struct Cluster {
     victims: BTreeSet<usize>,
     /// The implementations that this scenario has interrupted while they had the file system mounted.
     interrupted: Vec<Implementation>,
+    /// See [`Self::refresh_statfs`].
+    may_have_lost_statfs_update: bool,
     transcript: Arc<Transcript>,
     _capture: Option<Capture>,
     directory: TempDir,
@@ -87,6 +89,7 @@ impl Cluster {
             boots: 0,
             victims: BTreeSet::new(),
             interrupted: Vec::new(),
+            may_have_lost_statfs_update: false,
             transcript: Arc::new(Transcript::create(&directory.path().join("transcript"), rack.is_demo)?),
             _capture: Capture::start(directory.path()),
             directory,
@@ -246,11 +249,17 @@ impl Cluster {
         Ok(actor)
     }
 
-    /// Makes each kernel node drop its copy of the `statfs` file. A kernel that has replayed a journal keeps that
-    /// block cached without its glock, and would overwrite the next node's update, whatever its implementation.
-    pub fn refresh_statfs(&self) -> anyhow::Result<()> {
-        let kernels = self.nodes().into_iter().filter(|node| node.is_kernel());
-        kernels.into_iter().try_for_each(|node| node.run("echo 1 >/sys/fs/gfs2/$table/statfs_sync").map(drop))
+    /// Call this once the survivors have recovered a journal. A kernel node that has replayed one keeps the `statfs`
+    /// block cached without its glock, and overwrites the next update by another node, also by another kernel.
+    /// Syncing drops that copy. Only a second survivor can have made an update before that.
+    pub fn refresh_statfs(&mut self) -> anyhow::Result<()> {
+        let survivors = self.nodes();
+        for node in survivors.iter().filter(|node| node.is_kernel()) {
+            node.run("echo 1 >/sys/fs/gfs2/$table/statfs_sync")?;
+            let has_replayed = logs::console(node.shelf()).contains("Updated master statfs");
+            self.may_have_lost_statfs_update |= has_replayed && survivors.len() > 1;
+        }
+        Ok(())
     }
 
     /// Leaves the logs of the node `id` out of the final check, because the scenario provokes a fault there.
@@ -279,6 +288,7 @@ impl Cluster {
         self.check_disk()?;
         self.victims.clear();
         self.interrupted.clear();
+        self.may_have_lost_statfs_update = false;
         self.switch().reset();
         Ok(())
     }
@@ -296,6 +306,11 @@ impl Cluster {
     /// freed, whatever its implementation. A mount by Lockstep must then free them.
     fn check_disk(&self) -> anyhow::Result<()> {
         let Err(complaint) = gfs2_fsck::check(&self.disk, &[]) else { return Ok(()) };
+        let excused = if self.may_have_lost_statfs_update { STATFS } else { &[] };
+        if gfs2_fsck::check(&self.disk, excused).is_ok() {
+            println!("    fsck.gfs2 reports a wrong statfs file after a kernel node's recovery");
+            return Ok(());
+        }
         let has_inodes = gfs2_fsck::check(&self.disk, STATFS).is_err();
         if self.interrupted.is_empty() || !has_inodes {
             return Err(complaint);
@@ -306,7 +321,7 @@ impl Cluster {
         let Some(node) = self.nodes().into_iter().find(|node| !node.is_kernel()) else { return Ok(()) };
         services::mount(&node, "lockproto=lock_nolock")?;
         self.unmount_all()?;
-        gfs2_fsck::check(&self.disk, &[]).context("after another mount")
+        gfs2_fsck::check(&self.disk, excused).context("after another mount")
     }
 
     /// Saves each node's state and the disk beside the logs, and returns their directory.

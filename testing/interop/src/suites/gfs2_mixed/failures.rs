@@ -127,6 +127,7 @@ pub fn second_cut(cluster: &mut Cluster) -> anyhow::Result<()> {
     cluster.await_fencing(1)?;
     cluster.rejoin(1, implementation)?;
     cluster.await_fencing(recovering)?;
+    cluster.refresh_statfs()?;
     cluster.rejoin(recovering, cluster.node(recovering).implementation())?;
     cluster.on_all(|node| churn.check(node))?;
     cluster.on_all(|node| node.expect("cat $top/2/file $top/3/file | wc -l", "2000")).map(drop)

@@ -109,6 +109,7 @@ pub fn holder_dies(cluster: &mut Cluster) -> anyhow::Result<()> {
     cluster.switch().set_broken(false);
     cluster.await_fencing(3)?;
     flocks.iter().chain(&ranges).try_for_each(|job| job.await_output("held"))?;
+    cluster.refresh_statfs()?;
     let third = cluster.rejoin(3, third.implementation())?;
     probe(&third, "test", "--start 10 --length 50", "write 10 10")?;
     probe(&third, "test", "--start 50", "write 100 1")?;

@@ -15,6 +15,10 @@ use super::node::Node;
 /// Every workload except appends, which the kernel's GFS2 does not keep coherent between its own nodes.
 pub const COHERENT: &str = "data,mapped,names,listing,locks";
 
+/// Slows a container to about the speed of User Mode Linux. At full speed its fcntl(2) locks arrive faster than
+/// a kernel node's `dlm_controld` reads them, which then never gets to its own node's requests.
+const LOCKSTEP_PACE: &str = "--pause-us 30000";
+
 /// A bound for workers that a failed scenario never stops.
 const WORK_MS_MAX: u64 = 900_000;
 
@@ -79,8 +83,9 @@ impl Workload {
 
     /// Starts another worker, on `node`.
     pub fn join(&mut self, node: &Arc<Node>) -> anyhow::Result<()> {
+        let pace = if node.is_kernel() { "" } else { LOCKSTEP_PACE };
         let script = format!(
-            "exec $interop work $top/work --worker {} --ms {WORK_MS_MAX} --until $job.stop --counter-khz {} {}",
+            "exec $interop work $top/work --worker {} --ms {WORK_MS_MAX} --until $job.stop --counter-khz {} {} {pace}",
             self.workers.len(),
             *COUNTER_KHZ,
             self.options
