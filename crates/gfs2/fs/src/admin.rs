@@ -149,11 +149,6 @@ impl FileSystem {
         if is_change && self.core()?.gate.is_frozen() {
             return Ok(Reply::Refused("the file system is frozen; thaw it first".to_owned()));
         }
-        if self.is_shared() && matches!(request, Request::Upgrade) {
-            return Ok(Reply::Refused(
-                "a lock_dlm mount cannot be upgraded in place; unmount it and mount it again".to_owned(),
-            ));
-        }
         let block_bytes = self.geometry.block.bytes() as u64;
         let blocks = |bytes: u64| bytes.div_ceil(block_bytes);
         match request {

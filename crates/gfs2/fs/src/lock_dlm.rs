@@ -5,6 +5,7 @@ mod file_locks;
 pub(crate) mod lease;
 pub(crate) mod locks;
 pub(crate) mod recovery;
+pub(crate) mod resume;
 
 use std::collections::VecDeque;
 use std::sync::{Arc, PoisonError};
@@ -20,6 +21,7 @@ use self::file_locks::FileLocks;
 use self::locks::NamedLocks;
 use self::recovery::RecoveryState;
 use crate::glock::name::{LockMode, LockName};
+use crate::handover::{HandoverKey, HandoverStore};
 
 /// A value block without the magic number, which makes the next holder read the disk.
 pub(crate) const EMPTY_LVB: Lvb = [0; LVB_BYTES];
@@ -60,6 +62,7 @@ pub struct LockDlm {
     /// This node's slot in the lockspace, starting at 1.
     slot: u16,
     has_kernel_peers: bool,
+    can_resume: bool,
     state: Mutex<State>,
     /// These are used with `state`, and are all signalled when the connection ends.
     completed: Condvar,
@@ -83,6 +86,16 @@ struct State {
     control_lvb: ControlLvb,
     /// The expiry of this node's write lease, on `CLOCK_BOOTTIME`.
     lease_expiry_ns: u64,
+    /// Set if another daemon may resume the mount.
+    handover: Option<Arc<dyn HandoverStore>>,
+}
+
+/// The contents of `ClientEvent::Joined`.
+#[derive(Clone, Copy, Debug)]
+struct Membership {
+    slot: u16,
+    has_kernel_peers: bool,
+    can_resume: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -106,6 +119,14 @@ impl State {
         self.status == Status::Connected
     }
 
+    fn record(&self, key: HandoverKey, value: u64) {
+        self.handover.iter().for_each(|store| store.set(key, value));
+    }
+
+    fn erase(&self, key: HandoverKey) {
+        self.handover.as_ref().and_then(|store| store.remove(key));
+    }
+
     fn next_id(&mut self) -> u64 {
         self.last_id += 1;
         self.last_id
@@ -122,23 +143,37 @@ impl LockDlm {
         let _ = connection.send(&ClientRequest::Join(lockspace.to_owned()));
         let _ = connection.send(&ClientRequest::RequireRecovery);
         let mut state: State = State::default();
-        let (slot, has_kernel_peers): (u16, bool) = loop {
+        let membership: Membership = loop {
             match connection.receive().ok_or(JoinError::Disconnected)? {
-                ClientEvent::Joined { slot, has_kernel_peers } => break (slot, has_kernel_peers),
+                ClientEvent::Joined { slot, has_kernel_peers, can_resume } => {
+                    break Membership { slot, has_kernel_peers, can_resume };
+                }
                 ClientEvent::WriteLease(until_ns) => state.lease_expiry_ns = until_ns,
                 ClientEvent::Refused(why) => return Err(JoinError::Refused(why)),
                 // A mount begins with a recovery anyway.
                 _ => {}
             }
         };
-        if has_kernel_peers {
+        if membership.has_kernel_peers {
             state.recovery.start_lockspace_recovery();
             connection.send(&ClientRequest::WatchRecovery).map_err(|_| JoinError::Disconnected)?;
         }
+        Self::start(connection, membership, state, Vec::new())
+    }
+
+    /// Starts the reader thread, which first handles the events `received`.
+    fn start(
+        connection: Box<dyn DlmConnection>,
+        membership: Membership,
+        state: State,
+        received: Vec<ClientEvent>,
+    ) -> Result<Arc<Self>, JoinError> {
+        let Membership { slot, has_kernel_peers, can_resume } = membership;
         let dlm: Arc<Self> = Arc::new(Self {
             connection,
             slot,
             has_kernel_peers,
+            can_resume,
             state: Mutex::new(state),
             completed: Condvar::new(),
             bast_queued: Condvar::new(),
@@ -146,7 +181,7 @@ impl LockDlm {
             lease_renewed: Condvar::new(),
         });
         let reader: Arc<Self> = Arc::clone(&dlm);
-        threads::spawn_named("dlm-reader", move || reader.receive_events())?;
+        threads::spawn_named("dlm-reader", move || reader.receive_events(received))?;
         Ok(dlm)
     }
 
@@ -218,8 +253,8 @@ impl LockDlm {
         Err(Errno::SHUTDOWN)
     }
 
-    fn receive_events(&self) {
-        while let Some(event) = self.connection.receive() {
+    fn receive_events(&self, received: Vec<ClientEvent>) {
+        for event in received.into_iter().chain(std::iter::from_fn(|| self.connection.receive())) {
             let mut state: MutexGuard<'_, State> = self.state();
             let changed: &Condvar = match event {
                 ClientEvent::Completion { lock, result, state: lksb } => {
@@ -253,11 +288,17 @@ impl LockDlm {
                     state.recovery.start_lockspace_recovery();
                     &self.recovery_changed
                 }
+                ClientEvent::EarlierDeparture { generation, slot } => {
+                    state.recovery.add_departures(generation, &[slot]);
+                    continue;
+                }
                 ClientEvent::RecoveryDone { generation, departed_slots } => {
                     state.recovery.finish_lockspace_recovery(generation, &departed_slots);
                     &self.recovery_changed
                 }
-                ClientEvent::Joined { .. } | ClientEvent::NodeFailed => continue,
+                ClientEvent::Joined { .. } | ClientEvent::HeldLock { .. } | ClientEvent::NodeFailed => {
+                    continue;
+                }
                 ClientEvent::Refused(why) => {
                     tracing::error!(
                         why,

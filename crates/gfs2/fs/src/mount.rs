@@ -4,6 +4,7 @@ pub(crate) mod error;
 mod open;
 pub(crate) mod options;
 pub(crate) mod quiesce;
+pub(crate) mod resume;
 mod shared;
 pub(crate) mod superblock;
 pub(crate) mod system_files;

@@ -37,7 +37,7 @@ pub(crate) struct UnlinkedInodes {
 
 #[derive(Debug, Default)]
 struct State {
-    /// Unlinked inodes that wait for a FORGET.
+    /// Inodes that wait for a FORGET: unlinked ones, and those that a previous daemon looked up.
     referenced: FxHashSet<u64>,
     /// Inodes to examine, by the time when that is due, with the number of attempts so far.
     queue: BTreeMap<(Instant, u64), usize>,
@@ -123,7 +123,9 @@ impl FileSystem {
         self.dec_lookup_count(ino, times);
         let is_unlinked: bool = self.unlinked.state().referenced.contains(&ino);
         if is_unlinked {
-            self.unlinked.examine_after(Duration::ZERO, ino, 0);
+            // Without exact counts, this FORGET may have cancelled a lookup whose reply the kernel has yet to see.
+            let is_exact: bool = !self.has_inherited_lookups(ino);
+            self.unlinked.examine_after(if is_exact { Duration::ZERO } else { VERIFY_DELAY }, ino, 0);
         }
     }
 
@@ -179,6 +181,10 @@ impl FileSystem {
     fn examine(&self, ino: u64, attempts: usize, is_known: impl Fn(u64) -> bool) {
         // Add the inode before asking the kernel, so that a concurrent FORGET is not missed.
         self.add_unlinked(ino);
+        if self.has_inherited_lookups(ino) && !is_known(ino) {
+            self.core_unchecked().glocks.iter_mut().for_each(|glocks| glocks.clear_inherited_lookups(ino));
+            self.cluster.notify();
+        }
         let has_lookups: Option<bool> =
             self.core_unchecked().glocks.as_ref().map(|glocks| glocks.has_lookups(ino));
         if has_lookups.unwrap_or_else(|| is_known(ino)) {
@@ -193,6 +199,10 @@ impl FileSystem {
         {
             self.unlinked.examine_after(*delay, ino, attempts + 1);
         }
+    }
+
+    fn has_inherited_lookups(&self, ino: u64) -> bool {
+        self.core_unchecked().glocks.as_ref().is_some_and(|glocks| glocks.has_inherited_lookups(ino))
     }
 
     fn delete_before_unmount(&self) {

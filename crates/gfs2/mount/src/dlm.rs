@@ -4,18 +4,19 @@ mod join;
 
 use std::io::BufReader;
 use std::net::Shutdown;
+use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use cluster_api::dlm::{ClientEvent, ClientRequest};
-use control::frame;
+use control::{Client, frame};
 use gfs2_fs::DlmConnection;
 use rustix::io::Errno;
 
 pub use join::{JoinError, exclude_others, join};
 
 /// Exchanges JSON frames with the lock manager on its client socket.
-struct DlmSocket {
+pub struct DlmSocket {
     stream: UnixStream,
     /// Keeps the frames of several threads apart.
     sending: Mutex<()>,
@@ -23,9 +24,21 @@ struct DlmSocket {
 }
 
 impl DlmSocket {
-    fn new(stream: UnixStream) -> std::io::Result<Self> {
-        Ok(Self { reader: Mutex::new(BufReader::new(stream.try_clone()?)), stream, sending: Mutex::new(()) })
+    /// Also returns a descriptor that keeps the connection open.
+    fn new(client: Client) -> Result<(Self, OwnedFd), JoinError> {
+        let stream: UnixStream = client.into_stream();
+        let copy = || stream.try_clone().map_err(|_| JoinError::NotRunning);
+        let (reader, descriptor): (UnixStream, UnixStream) = (copy()?, copy()?);
+        Ok((
+            Self { reader: Mutex::new(BufReader::new(reader)), stream, sending: Mutex::new(()) },
+            descriptor.into(),
+        ))
     }
+}
+
+/// Connects to the lock manager, to take over the locks of a previous worker.
+pub fn reconnect() -> Result<(DlmSocket, OwnedFd), JoinError> {
+    DlmSocket::new(Client::connect(&cluster_conf::dlm_client_socket(), join::CONNECT_TIMEOUT)?)
 }
 
 impl DlmConnection for DlmSocket {

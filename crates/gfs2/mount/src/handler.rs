@@ -6,6 +6,7 @@ mod locks;
 mod namespace;
 mod xattr;
 
+use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -19,21 +20,40 @@ use fuse::abi::{
 };
 use fuse::{Answer, Call, Device, Errno, MountFlags, Notifier, Operation, Request};
 use gfs2_fs::{
-    Attributes, Error, FileSystem, FileType, LockDlm, Timestamp, for_request, ignoring_quota_limits,
+    Attributes, Error, FileSystem, FileType, HandoverKey, HandoverStore, LockDlm, Timestamp, for_request,
+    ignoring_quota_limits,
 };
 use rustc_hash::FxHashSet;
 use supervisor::mount::Traffic;
 
 use crate::attributes::{CACHE_TIMEOUT, attr, decode_device};
-use crate::kernel_cache::KernelCache;
+use crate::handover_table::HandoverTable;
+use crate::kernel_cache::can_expire_dentries;
 use crate::low_space::LowSpace;
+use crate::resends::Resends;
 use crate::{attributes, caller, privileges};
 
 type Outcome = Result<Answer, Errno>;
 
+/// An opened file system, with what the worker needs to serve it.
+pub struct Mounted {
+    pub fs: Arc<FileSystem>,
+    /// The requests that a previous worker executed, which must not be executed again if the kernel resends them.
+    pub completed: FxHashSet<u64>,
+    pub shared: Option<SharedState>,
+    /// Another worker can take over if this one exits.
+    pub is_restartable: bool,
+}
+
+/// The parts that only a shared mount has.
+pub struct SharedState {
+    pub dlm: Arc<LockDlm>,
+    pub handover: Arc<HandoverTable>,
+}
+
 /// Answers the FUSE requests of one mount. The server's threads call `serve` concurrently.
 ///
-/// On a shared mount, a request's glocks are held until its reply is sent. On a single-node mount, a request
+/// On a shared mount, a request's glocks are held until its reply is sent. A request
 /// that is resent after a worker restart is not executed twice.
 pub struct Handler {
     pub fs: Arc<FileSystem>,
@@ -47,8 +67,9 @@ pub struct Handler {
     /// The IDs of the FUSE requests that the previous daemon process executed before it died, but may not
     /// have answered. If the kernel resends one, it must not be executed again.
     completed: FxHashSet<u64>,
-    /// The connection to the lock manager, on a shared mount.
-    pub dlm: Option<Arc<LockDlm>>,
+    shared: Option<SharedState>,
+    pub is_restartable: bool,
+    pub resends: Resends,
     /// Other nodes may have the file system mounted.
     is_shared: bool,
     /// The kernel may cache directory entries, because they never go stale or can be expired.
@@ -67,25 +88,17 @@ fn now() -> Timestamp {
 }
 
 impl Handler {
-    /// Creates the FUSE request handler of a GFS2 mount. If several nodes share the file system, it also
-    /// arranges for the kernel's caches to be invalidated. `completed` lists the requests that a previous
-    /// daemon process executed, which must not be executed again if the kernel resends them.
     pub fn new(
-        fs: Arc<FileSystem>,
+        mounted: Mounted,
         low_space: LowSpace,
         notifier: Notifier<Arc<Device>>,
         flags: MountFlags,
-        completed: FxHashSet<u64>,
-        dlm: Option<Arc<LockDlm>>,
     ) -> Result<Self, Error> {
+        let Mounted { fs, completed, shared, is_restartable } = mounted;
         let (root, statistics) = (fs.root()?, fs.statfs()?);
         let flags = AtomicU32::new(flags.bits());
-        let (mut caches_dentries, is_shared) = (true, dlm.is_some());
-        if is_shared {
-            let kernel_cache = KernelCache::new(notifier.clone(), root);
-            caches_dentries = kernel_cache.can_expire_dentries();
-            fs.set_invalidator(kernel_cache);
-        }
+        let is_shared: bool = shared.is_some();
+        let caches_dentries: bool = !is_shared || can_expire_dentries(&notifier);
         Ok(Self {
             fs,
             low_space,
@@ -95,11 +108,32 @@ impl Handler {
             root,
             block_bytes: statistics.block_bytes,
             completed,
-            dlm,
+            next_file_handle: AtomicU64::new(shared.as_ref().map_or(1, |shared| shared.handover.first_id())),
+            shared,
+            is_restartable,
+            resends: Resends::default(),
             is_shared,
             caches_dentries,
-            next_file_handle: AtomicU64::new(1),
         })
+    }
+
+    /// The lockspace, on a shared mount.
+    pub fn dlm(&self) -> Option<&LockDlm> {
+        self.shared.as_ref().map(|shared| &*shared.dlm)
+    }
+
+    /// Waits until the previous worker's unanswered requests on the FUSE connection `device` are answered, and then
+    /// lets other nodes have their inodes.
+    pub fn finish_resends(&self, device: &OwnedFd, inherited: Vec<(HandoverKey, u64)>) {
+        self.resends.wait(device);
+        self.fs.end_resends();
+        // These remain if the previous worker exited just after its reply.
+        let writes = inherited
+            .into_iter()
+            .filter(|(key, _)| matches!(key, HandoverKey::WriteOffset(_) | HandoverKey::Written(_)));
+        for (key, _) in writes {
+            self.shared.as_ref().and_then(|shared| shared.handover.remove(key));
+        }
     }
 
     /// The mount's current flags, such as read-only and the atime mode.
@@ -148,6 +182,12 @@ impl Handler {
     pub fn serve(&self, call: Call) {
         let request = call.request();
         self.traffic.count(&request.operation);
+        // A wait for a file lock may last for ever, and FORGET and INTERRUPT do not keep the order of requests.
+        let is_ordered: bool = !matches!(
+            request.operation,
+            Operation::Setlkw(_) | Operation::Forget(_) | Operation::BatchForget(_) | Operation::Interrupt(_)
+        );
+        let _resend = is_ordered.then(|| self.resends.begin(request.unique.is_resent()));
         if let Operation::Read(read) = request.operation {
             let (ino, ReadIn { offset, size, read_flags, .. }) = (self.ino(request.node), *read);
             // Direct reads carry a lock owner; reads that fill the page cache do not.
@@ -163,10 +203,10 @@ impl Handler {
         {
             return self.low_space.defer(call);
         }
-        if self.is_shared && matches!(request.operation, Operation::Write(..)) {
-            return self.write_shared(call);
+        if let (Operation::Write(..), Some(shared)) = (request.operation, &self.shared) {
+            return self.write_shared(call, &shared.handover);
         }
-        if let (Operation::Interrupt(request), Some(dlm)) = (request.operation, &self.dlm) {
+        if let (Operation::Interrupt(request), Some(dlm)) = (request.operation, self.dlm()) {
             // INTERRUPT needs no reply.
             return dlm.interrupt(request.number());
         }
@@ -277,10 +317,11 @@ impl Handler {
                 if release.release_flags & RELEASE_FLOCK_UNLOCK != 0 {
                     self.flock(ino, release.lock_owner, libc::F_UNLCK, false, request)?;
                 }
-                if let Some(dlm) = &self.dlm {
+                if let Some(dlm) = self.dlm() {
                     dlm.release_plocks_of_file(ino, release.fh)?;
                 }
-                if release.flags & libc::O_ACCMODE as u32 == libc::O_RDWR as u32 {
+                let mapping: HandoverKey = HandoverKey::Mapping { ino, open_file: release.fh };
+                if self.shared.as_ref().is_some_and(|shared| shared.handover.remove(mapping).is_some()) {
                     self.fs.remove_mapping(ino);
                 }
                 self.fs.release_reservation(ino);
@@ -299,7 +340,7 @@ impl Handler {
             Operation::Setlkw(args) => self.lock(ino, args, true, request),
             Operation::Getlk(args) => self.test_lock(ino, args, request),
             Operation::Flush(flush) => {
-                let dlm = self.dlm.as_ref().ok_or(Errno::NOSYS)?;
+                let dlm = self.dlm().ok_or(Errno::NOSYS)?;
                 dlm.release_plocks_of_owner(ino, flush.lock_owner).map(|()| Answer::Done)
             }
             Operation::Fallocate(args) => self.allocate(ino, args),

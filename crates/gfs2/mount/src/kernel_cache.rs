@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use fuse::{Device, Notifier};
-use gfs2_fs::CacheInvalidator;
+use gfs2_fs::{CacheInvalidator, PAGES_THREAD};
 
 use crate::attributes::node_id;
 
@@ -15,18 +15,20 @@ pub struct KernelCache {
 }
 
 impl KernelCache {
-    /// Creates the invalidator of the kernel's caches. It finds out whether the kernel can expire dentries by
-    /// asking it to expire them all, so call it before anything is cached.
     pub fn new(notifier: Notifier<Arc<Device>>, root: u64) -> Self {
-        let can_expire_dentries = notifier.expire_all().is_ok();
-        Self { notifier, root, can_expire_dentries }
+        Self { can_expire_dentries: can_expire_dentries(&notifier), notifier, root }
     }
+}
 
-    /// Returns whether the kernel supports expiring all dentries (FUSE 7.44). Otherwise it must not cache
-    /// them.
-    pub fn can_expire_dentries(&self) -> bool {
-        self.can_expire_dentries
-    }
+/// Returns whether the kernel supports expiring all dentries (FUSE 7.44), by doing so. Otherwise it must not cache
+/// them.
+pub fn can_expire_dentries(notifier: &Notifier<Arc<Device>>) -> bool {
+    notifier.expire_all().is_ok()
+}
+
+/// Runs a notification that may wait for the replies to other requests, in a thread of its own.
+pub fn spawn_notification(notify: impl FnOnce() + Send + 'static) {
+    std::thread::Builder::new().name(PAGES_THREAD.to_owned()).spawn(notify).expect("a thread can be started");
 }
 
 impl CacheInvalidator for KernelCache {
@@ -46,6 +48,6 @@ impl CacheInvalidator for KernelCache {
     fn evict_inode(&self, ino: u64) {
         let (notifier, node) = (self.notifier.clone(), node_id(ino, self.root));
         // Pruning may wait for the writeback of mapped pages, so it gets its own thread.
-        std::thread::spawn(move || notifier.prune(&[node]));
+        spawn_notification(move || drop(notifier.prune(&[node])));
     }
 }

@@ -4,14 +4,14 @@
 //! keeps the FUSE connection open and restarts the worker. The worker owns the `gfs2_fs::FileSystem` and
 //! answers the kernel's requests.
 //!
-//! A `lock_nolock` mount survives a crash or upgrade of its worker. A `lock_dlm` or io_uring mount ends with
-//! its worker.
+//! A mount survives a crash or upgrade of its worker, unless it uses io_uring.
 
 mod admin;
 mod attributes;
 mod caller;
 mod dlm;
 mod handler;
+mod handover_table;
 mod kernel_cache;
 mod low_space;
 mod namespace;
@@ -19,6 +19,7 @@ mod options;
 mod privileges;
 mod remount;
 mod report;
+mod resends;
 mod start;
 mod worker;
 

@@ -92,6 +92,9 @@ impl Controller<'_> {
             ControlRequest::FileSystem(admin::Request::Upgrade) if self.request().over_io_uring => {
                 Reply::Refused("an io_uring mount cannot be upgraded in place; unmount it first".to_owned())
             }
+            ControlRequest::FileSystem(admin::Request::Upgrade) if !handler.is_restartable => Reply::Refused(
+                "this node's lock manager is too old to hand its locks to a new daemon; unmount the file system and mount it again".to_owned(),
+            ),
             ControlRequest::FileSystem(request) => handler.fs.administer(request),
             ControlRequest::Remount { remount } => self
                 .apply_remount(handler, &remount)

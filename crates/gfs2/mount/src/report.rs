@@ -38,7 +38,7 @@ fn describe(handler: &Handler, request: &MountRequest, lock_table: Option<&str>)
     }
     if let Some(why) = handler.fs.withdrawn() {
         subject.raise(&condition::FILESYSTEM_WITHDRAWN, why);
-    } else if handler.dlm.as_ref().is_some_and(|cluster| !cluster.may_write()) {
+    } else if handler.dlm().is_some_and(|cluster| !cluster.may_write()) {
         subject.raise(&condition::FILESYSTEM_BLOCKED, "this node has no write lease from the cluster");
     }
     if handler.fs.is_frozen() {

@@ -143,7 +143,8 @@ fn run_supervisor(args: &[OsString]) -> ExitCode {
         {
             let _ = fuse::abort((major(found.st_rdev), minor(found.st_rdev)));
         }
-        supervisor::StuckPolicy::Wait
+        // Such a thread waits for a request that only the next worker can answer.
+        supervisor::StuckPolicy::WaitExceptFor(gfs2_fs::PAGES_THREAD)
     };
     exit_code(supervise(&program, &words, &stuck))
 }

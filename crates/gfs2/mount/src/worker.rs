@@ -4,6 +4,7 @@
 mod background;
 mod error;
 mod session;
+mod shared;
 
 use std::fs::OpenOptions;
 use std::io;
@@ -15,13 +16,13 @@ use std::sync::mpsc::channel;
 use std::sync::{Arc, Mutex};
 
 use block::{Device, FileDevice};
+use fuse::Server;
 use fuse::abi::InitFlags;
-use gfs2_fs::{FileSystem, LockDlm, OpenError, RedoLog};
+use gfs2_fs::{FileSystem, HandoverKey, HandoverStore, OpenError, RedoLog};
 use nbd::NbdDisk;
-use rustc_hash::FxHashSet;
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
-use supervisor::mount::{FAILED, READY, WAITING_PREFIX, notify_helper, resume_session, session_data};
+use supervisor::mount::{FAILED, READY, notify_helper, resume_session, session_data};
 use supervisor::{HandoverRecord, Supervisor};
 
 use self::background::{run_periodic_tasks, unmount_on_signal};
@@ -29,7 +30,8 @@ use self::error::{WorkerError, supervisor_failed, system};
 use self::session::mount;
 use crate::admin::ControlSocket;
 use crate::dlm;
-use crate::handler::Handler;
+use crate::handler::{Handler, Mounted};
+use crate::kernel_cache::KernelCache;
 use crate::low_space::LowSpace;
 use crate::options::MountRequest;
 use crate::remount::{Controller, REMOUNTED_OPTIONS};
@@ -45,6 +47,7 @@ const CONTROL_SOCKET: &str = "admin";
 struct Inherited {
     /// The FUSE session, if the previous worker had mounted.
     session: Option<HandoverRecord>,
+    locks: Option<HandoverRecord>,
     redo: Option<OwnedFd>,
     control_socket: Option<OwnedFd>,
     /// The mount request, with the changes of any remount.
@@ -57,10 +60,11 @@ impl Inherited {
     /// `request`.
     fn restore(supervisor: Option<&mut Supervisor>, request: &MountRequest) -> Result<Self, WorkerError> {
         let mut inherited: Self =
-            Self { session: None, redo: None, control_socket: None, request: request.clone() };
+            Self { session: None, locks: None, redo: None, control_socket: None, request: request.clone() };
         for stored in supervisor.map_or(Ok(Vec::new()), Supervisor::restore).map_err(supervisor_failed)? {
             match stored.name.as_str() {
                 SESSION => inherited.session = Some(stored),
+                shared::LOCKS => inherited.locks = Some(stored),
                 REDO => inherited.redo = stored.fds.into_iter().next(),
                 REMOUNTED_OPTIONS => {
                     inherited.request = inherited
@@ -91,7 +95,7 @@ pub fn run(request: &MountRequest, caller: &str) -> ExitCode {
 
 fn serve(request: &MountRequest, caller: &str) -> Result<(), WorkerError> {
     let mut supervisor = Supervisor::from_env().map_err(supervisor_failed)?;
-    let Inherited { session, redo: inherited_redo, control_socket, request } =
+    let Inherited { session, locks, redo: inherited_redo, control_socket, request } =
         Inherited::restore(supervisor.as_mut(), request)?;
     let table = lock_table(&request)?;
     let shared = table.clone().filter(|_| !request.options.is_nolock);
@@ -99,13 +103,16 @@ fn serve(request: &MountRequest, caller: &str) -> Result<(), WorkerError> {
         // io_uring has a fixed number of threads, and all of them could end up waiting for another node.
         return Err(OpenError::SingleNodeOnly("io_uring").into());
     }
-    let is_restartable = !request.over_io_uring && shared.is_none();
-    if !is_restartable && session.is_some() {
+    if session.is_some() && (request.over_io_uring || shared.is_some() && locks.is_none()) {
         return Err(WorkerError::NotRestartable);
     }
-    // Ignore a redo log from a worker that died before it had mounted.
+    // Discard the locks and the redo log of a worker that died before it had mounted.
+    if let Some(supervisor) = supervisor.as_mut().filter(|_| session.is_none()) {
+        supervisor.remove(shared::LOCKS).map_err(supervisor_failed)?;
+    }
+    let locks: Option<HandoverRecord> = locks.filter(|_| session.is_some());
     let redo = match inherited_redo.filter(|_| session.is_some()) {
-        _ if !is_restartable => None,
+        _ if request.over_io_uring => None,
         Some(inherited_redo) => Some(
             RedoLog::inherit(inherited_redo).map_err(system("cannot read the previous worker's redo log"))?,
         ),
@@ -113,9 +120,6 @@ fn serve(request: &MountRequest, caller: &str) -> Result<(), WorkerError> {
     };
     if let (Some(supervisor), Some(redo)) = (supervisor.as_mut(), &redo) {
         supervisor.store(REDO, &[], &[redo.as_fd()]).map_err(supervisor_failed)?;
-    }
-    if let Some(supervisor) = supervisor.as_mut().filter(|_| !is_restartable) {
-        supervisor.store(NOT_RESTARTABLE, &[], &[]).map_err(supervisor_failed)?;
     }
     let writes = !request.options.spectator;
     // `O_EXCL` fails if the device is mounted. A restarted worker skips it, since its own mount exists.
@@ -158,22 +162,48 @@ fn serve(request: &MountRequest, caller: &str) -> Result<(), WorkerError> {
         None if shared.is_some() => Box::new(device.shared().map_err(system("cannot open the device"))?),
         None => Box::new(device),
     };
-    let (fs, completed, dlm) = match &shared {
-        Some(table) => {
-            let report_wait: &dyn Fn(&str) = &|until| notify_helper(&format!("{WAITING_PREFIX}{until}"));
-            let dlm: Arc<LockDlm> = dlm::join(table, request.waits_for_quorum.then_some(report_wait))?;
-            (FileSystem::open_shared(device, &options, Arc::clone(&dlm))?, FxHashSet::default(), Some(dlm))
+    let resumed: Option<Server> =
+        session.map(resume_session).transpose().map_err(system("cannot resume the FUSE session"))?;
+    let mounted: Mounted = match (&shared, locks.zip(resumed.as_ref()).zip(supervisor.as_mut())) {
+        (Some(_), Some(((locks, server), supervisor))) => shared::resume(
+            device,
+            &options,
+            locks,
+            redo.ok_or(WorkerError::NotRestartable)?,
+            server,
+            supervisor,
+        )?,
+        (Some(table), None) => {
+            shared::open(device, &options, table, request.waits_for_quorum, redo, supervisor.as_mut())?
         }
-        None => {
+        (None, _) => {
             let (fs, completed) = FileSystem::open_with_redo(device, &options, redo)?;
-            (Arc::new(fs), completed, None)
+            Mounted { fs: Arc::new(fs), completed, shared: None, is_restartable: !request.over_io_uring }
         }
     };
-    let block_bytes = fs.statfs()?.block_bytes;
+    let is_restartable: bool = mounted.is_restartable;
+    if let Some(supervisor) = supervisor.as_mut().filter(|_| !is_restartable) {
+        supervisor.store(NOT_RESTARTABLE, &[], &[]).map_err(supervisor_failed)?;
+    }
     drop(exclusive_open);
-    let server = match session {
-        Some(stored) => resume_session(stored).map_err(system("cannot resume the FUSE session"))?,
-        None => mount(&request, caller, block_bytes, shared.is_some())?,
+    let mut resends: Option<(OwnedFd, Vec<(HandoverKey, u64)>)> = None;
+    let server: Server = match resumed {
+        Some(server) => {
+            if let Some((shared, device)) = mounted.shared.as_ref().zip(server.descriptors().next()) {
+                resends = Some((
+                    device.try_clone_to_owned().map_err(system("cannot resume the FUSE session"))?,
+                    shared.handover.entries(),
+                ));
+            }
+            server
+        }
+        None => {
+            let server: Server = mount(&request, caller, mounted.fs.statfs()?.block_bytes, shared.is_some())?;
+            if shared.is_some() {
+                mounted.fs.set_invalidator(KernelCache::new(server.notifier(), mounted.fs.root()?));
+            }
+            server
+        }
     };
     if let Some(supervisor) = supervisor.as_mut() {
         // If the supervisor held the descriptors, the mount would hang instead of ending with this process.
@@ -192,7 +222,7 @@ fn serve(request: &MountRequest, caller: &str) -> Result<(), WorkerError> {
     low_space.set_enforces_quotas(request.options.quota.is_enforced());
     let signals = Signals::new([SIGTERM, SIGINT]).map_err(system("cannot install signal handlers"))?;
     let no_signals = signals.handle();
-    let handler = Handler::new(fs, low_space, notifier.clone(), request.flags, completed, dlm)?;
+    let handler = Handler::new(mounted, low_space, notifier.clone(), request.flags)?;
     let handler = Arc::new(handler);
     let registration = crate::report::serve(&handler, &request, shared);
     notify_helper(READY);
@@ -208,6 +238,9 @@ fn serve(request: &MountRequest, caller: &str) -> Result<(), WorkerError> {
             handler.fs.run_delete_worker(is_known);
         });
         scope.spawn(move || handler.answer_deferred_getattrs(&deferred_getattrs));
+        if let Some((device, inherited)) = resends {
+            scope.spawn(move || handler.finish_resends(&device, inherited));
+        }
         // The log writer ends when the file system closes. Its errors are logged where they occur.
         scope.spawn(move || drop(handler.fs.run_log_writer()));
         let request = &request;

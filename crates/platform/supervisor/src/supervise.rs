@@ -58,6 +58,8 @@ pub enum StuckPolicy {
     /// If a crashed worker process has a thread stuck in the kernel, wait for that thread to exit before
     /// starting a new worker, because its last write may still be in flight.
     Wait,
+    /// Like `Wait`, but do not wait for threads with this name, which do no disk I/O.
+    WaitExceptFor(&'static str),
     /// Start the new worker at once. The old worker's stuck thread is waiting for a request to be answered,
     /// and the new worker frees it by answering.
     Restart,
@@ -221,6 +223,17 @@ fn is_zombie(child: &Child) -> bool {
     stat.rsplit_once(") ").is_some_and(|(_, fields)| fields.starts_with('Z'))
 }
 
+/// Whether all threads that `child` has left, apart from its main thread, are called `name`.
+fn has_only_threads_named(child: &Child, name: &str) -> bool {
+    let main: String = child.id().to_string();
+    let is_named = |task: std::fs::DirEntry| {
+        task.file_name() == *main
+            || std::fs::read_to_string(task.path().join("comm")).is_ok_and(|comm| comm.trim_end() == name)
+    };
+    std::fs::read_dir(format!("/proc/{main}/task"))
+        .is_ok_and(|mut tasks| tasks.all(|task| task.is_ok_and(is_named)))
+}
+
 /// Waits for a worker whose main thread has exited. Another of its threads may be stuck in the kernel,
 /// waiting for a reply that only the worker could send.
 fn wait_for_exit(child: &mut Child, stuck: impl FnOnce() -> StuckPolicy) -> io::Result<ExitStatus> {
@@ -229,6 +242,14 @@ fn wait_for_exit(child: &mut Child, stuck: impl FnOnce() -> StuckPolicy) -> io::
     }
     let timeout: Duration = match stuck() {
         StuckPolicy::Wait => return child.wait(),
+        StuckPolicy::WaitExceptFor(name) => {
+            while !has_only_threads_named(child, name) {
+                if let Some(status) = wait_with_timeout(child, THREAD_EXIT_GRACE)? {
+                    return Ok(status);
+                }
+            }
+            Duration::ZERO
+        }
         StuckPolicy::Restart => Duration::ZERO,
         StuckPolicy::RestartAfter(timeout) => timeout,
     };

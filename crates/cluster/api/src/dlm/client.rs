@@ -68,6 +68,15 @@ pub enum ClientRequest {
     /// The first event is a `RecoveryDone` with the current generation. Valid only if
     /// [`ClientEvent::Joined`] had `has_kernel_peers`, because the first release does not know it.
     WatchRecovery,
+    /// Lets a later connection take over this client with this random token. Valid only if
+    /// [`ClientEvent::Joined`] had `can_resume`.
+    AllowResume(u64),
+    /// In place of `Join`, takes over the client that allowed this token, with its locks and POSIX locks, and
+    /// closes that client's connection. Its waiting lock requests are cancelled.
+    ///
+    /// The reply is a [`ClientEvent::HeldLock`] for each lock, then [`ClientEvent::Joined`], and then again the
+    /// blocking callbacks and departures that the client has been sent.
+    Resume(u64),
 }
 
 /// The byte range, owner and type of a POSIX lock request.
@@ -131,7 +140,21 @@ pub enum ClientEvent {
         /// coordinates journal recovery through its control lock.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         has_kernel_peers: bool,
+        /// The lock manager knows [`ClientRequest::AllowResume`], unlike that of the first release.
+        #[serde(default)]
+        can_resume: bool,
     },
+    /// A lock of a resumed client.
+    HeldLock {
+        lock: u64,
+        name: Vec<u8>,
+        /// `None` unless the lock is granted in some mode.
+        state: Option<Lksb>,
+        /// A [`ClientEvent::Completion`] for the lock follows.
+        is_pending: bool,
+    },
+    /// Tells a resumed client the latest generation in which the member with this slot departed.
+    EarlierDeparture { generation: u32, slot: u16 },
     /// The completion callback (AST) for a lock's request, conversion or unlock.
     #[serde(rename = "Done")]
     Completion {

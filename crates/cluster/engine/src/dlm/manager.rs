@@ -3,6 +3,7 @@
 mod groups;
 mod recovery_watch;
 mod requests;
+mod resume;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -18,6 +19,7 @@ use groups::GroupLink;
 pub(crate) use groups::PlockCall;
 use recovery_watch::RecoveryWatch;
 use requests::RequestError;
+use resume::ResumeState;
 
 /// Identifies the connection of one local client.
 pub type ClientId = u64;
@@ -88,6 +90,7 @@ struct Client {
     /// The client has disconnected, and its locks are being released.
     is_gone: bool,
     recovery_watch: Option<RecoveryWatch>,
+    resume: ResumeState,
     /// Maps the id by which this client names each of its locks to the DLM lock id in the lockspace.
     locks: BTreeMap<u64, u32>,
 }
@@ -219,7 +222,11 @@ impl Manager {
             return self.run_deferred(&name, out);
         }
         let Some(name) = self.clients.get(&client).cloned() else {
-            return out.push(refusal(client, &RequestError::NotJoined));
+            let is_resume: bool = matches!(request, ClientRequest::Resume(_));
+            return out.push(refusal(
+                client,
+                if is_resume { &RequestError::NotResumable } else { &RequestError::NotJoined },
+            ));
         };
         let entry = self.entry_mut(&name);
         if let ClientRequest::RequireRecovery | ClientRequest::MarkClean = request {
@@ -414,16 +421,18 @@ impl Manager {
                 entry.generation = entry.lockspace.generation();
                 entry.last_running_members = entry.lockspace.members().to_vec();
             }
+            let joined: ClientEvent =
+                ClientEvent::Joined { slot: entry.lockspace.slot(), has_kernel_peers, can_resume: true };
             for (id, client) in &mut entry.clients {
                 if !std::mem::replace(&mut client.has_joined, true) {
-                    out.push(Output::Event(
-                        *id,
-                        ClientEvent::Joined { slot: entry.lockspace.slot(), has_kernel_peers },
-                    ));
+                    out.push(Output::Event(*id, joined.clone()));
                 }
                 let event: Option<ClientEvent> =
                     client.recovery_watch.as_mut().and_then(|watch| watch.finish(entry.generation));
                 out.extend(event.map(|event| Output::Event(*id, event)));
+            }
+            if entry.next_awaits_cancel_reply() {
+                return;
             }
             let Some((client, request)) = entry.deferred.pop_front() else { return };
             let mut effects = Vec::new();
@@ -434,6 +443,7 @@ impl Manager {
                 Some(ClientRequest::CancelPlock(number)) if has_kernel_peers => {
                     entry.group.plock_calls.push((client, PlockCall::Cancel(number)));
                 }
+                Some(ClientRequest::Resume(_)) => entry.resume(client, joined, &mut effects, out),
                 Some(request) => {
                     if let Err(why) = entry.execute(client, request, &mut effects) {
                         out.push(refusal(client, &why));
@@ -473,10 +483,10 @@ impl Manager {
                     effects.extend(further);
                 }
                 Effect::Blocking(number, mode) => {
-                    let owner = self.entry_mut(name).owners.get(&number);
-                    out.extend(owner.map(|(client, lock)| {
-                        Output::Event(*client, ClientEvent::Blocking { lock: *lock, mode })
-                    }));
+                    let entry: &mut LockspaceEntry = self.entry_mut(name);
+                    let Some(&(id, lock)) = entry.owners.get(&number) else { continue };
+                    entry.clients.entry(id).and_modify(|client| client.resume.record_bast(lock, mode));
+                    out.push(Output::Event(id, ClientEvent::Blocking { lock, mode }));
                 }
             }
         }

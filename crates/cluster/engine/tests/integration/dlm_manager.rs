@@ -71,9 +71,10 @@ impl Cluster {
                         | ClientEvent::NodeFailed
                         | ClientEvent::WriteLease(_)
                         | ClientEvent::PlockCompletion { .. } => {}
-                        ClientEvent::RecoveryStarted | ClientEvent::RecoveryDone { .. } => {
-                            client.recoveries.push(event)
-                        }
+                        ClientEvent::RecoveryStarted
+                        | ClientEvent::RecoveryDone { .. }
+                        | ClientEvent::EarlierDeparture { .. }
+                        | ClientEvent::HeldLock { .. } => client.recoveries.push(event),
                         ClientEvent::Refused(why) => panic!("{why}"),
                         ClientEvent::Blocking { lock, .. } => drop(client.blocking.insert(lock)),
                         ClientEvent::Completion { lock, result, state } => {
@@ -377,6 +378,57 @@ fn a_watching_client_learns_the_slots_of_departed_members() {
             ]
         );
     }
+}
+
+#[test]
+fn a_resumed_client_gets_its_locks_and_the_events_that_it_may_have_lost() {
+    let mut cluster = Cluster::new(3);
+    for id in 1..=3 {
+        cluster.connect_client(id, 0);
+    }
+    cluster.settle();
+    cluster.request(1, 1, ClientRequest::WatchRecovery);
+    cluster.request(1, 1, ClientRequest::AllowResume(77));
+    cluster.lose(3);
+    for (id, name) in [(1, 0), (2, 1), (1, 1), (2, 0)] {
+        cluster.lock(id, id.into(), name, Mode::Ex);
+        cluster.settle();
+    }
+    assert_eq!([76, 77].map(|token| cluster.node(1).manager.resumable_client(token)), [None, Some(1)]);
+    let client = cluster.node(1).clients.get_mut(&1).unwrap();
+    (client.recoveries, client.blocking) = Default::default();
+    cluster.request(1, 1, ClientRequest::Resume(77));
+    cluster.settle();
+    let client = &cluster.node(1).clients[&1];
+    assert!(matches!(
+        client.recoveries[..],
+        [
+            ClientEvent::HeldLock { lock: 1, state: Some(_), is_pending: false, .. },
+            ClientEvent::HeldLock { lock: 2, state: None, is_pending: true, .. },
+            ClientEvent::EarlierDeparture { generation: 2, slot: 3 },
+            ClientEvent::RecoveryDone { generation: 2, .. },
+        ]
+    ));
+    assert_eq!(client.blocking, BTreeSet::from([1]));
+    assert_eq!(client.locks.keys().collect::<Vec<_>>(), [&1], "the waiting request is cancelled");
+}
+
+#[test]
+fn a_lock_that_is_granted_during_its_cancel_can_be_released_at_once() {
+    let mut cluster = Cluster::of_two();
+    for id in 1..=2 {
+        cluster.lock(id, id.into(), 0, Mode::Ex);
+        cluster.settle();
+    }
+    cluster.change(1, 1, 0, None);
+    cluster.request(2, 2, ClientRequest::Cancel(1));
+    // The grant overtakes the cancel.
+    while cluster.node(2).clients[&2].locks[&1].2 {
+        cluster.deliver(0);
+    }
+    cluster.change(2, 2, 0, None);
+    cluster.settle();
+    assert!(cluster.node(2).clients[&2].locks.is_empty());
 }
 
 #[test]

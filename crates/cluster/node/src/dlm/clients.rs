@@ -6,10 +6,11 @@ use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 
 use cluster_api::dlm::{ClientEvent, ClientRequest};
+use cluster_engine::dlm::ClientId;
 use control::frame;
 
-use super::DlmService;
 use super::send_queue::SendQueue;
+use super::{DlmService, State};
 
 impl DlmService {
     /// Handles a client's requests until it disconnects, then releases its locks.
@@ -17,7 +18,7 @@ impl DlmService {
         let Ok(own) = stream.try_clone() else { return };
         let queue = SendQueue::new(Arc::new(OwnedFd::from(own)));
         let mut state = self.state();
-        let number = state.allocate_id();
+        let mut number: ClientId = state.allocate_id();
         state.clients.insert(number, queue.clone());
         state.pids.insert(number, pid);
         drop(state);
@@ -25,11 +26,22 @@ impl DlmService {
         while let Ok(bytes) = frame::receive(&mut incoming, "request", None) {
             queue.wait_for_space();
             let mut state = self.state();
+            if !state.is_connection_of(number, &queue) {
+                return;
+            }
             match frame::decode("request", &bytes) {
                 Ok(request) => {
+                    if let ClientRequest::Resume(token) = request
+                        && let Some(resumed) =
+                            state.manager.resumable_client(token).filter(|resumed| *resumed != number)
+                    {
+                        self.drive(&mut state, |manager, out| manager.disconnect_client(number, out));
+                        state.move_client(number, resumed);
+                        number = resumed;
+                    }
                     let (joins, needs_recovery) = (
                         matches!(request, ClientRequest::Join(_)),
-                        request == ClientRequest::RequireRecovery,
+                        matches!(request, ClientRequest::RequireRecovery | ClientRequest::Resume(_)),
                     );
                     self.drive(&mut state, |manager, out| manager.handle_request(number, request, out));
                     if joins {
@@ -47,9 +59,29 @@ impl DlmService {
             }
         }
         let mut state = self.state();
+        if !state.is_connection_of(number, &queue) {
+            return;
+        }
         state.clients.remove(&number);
         state.pids.remove(&number);
         self.drive(&mut state, |manager, out| manager.disconnect_client(number, out));
         self.publish_reports(&mut state);
+    }
+}
+
+impl State {
+    /// False once another connection has resumed the client.
+    fn is_connection_of(&self, client: ClientId, queue: &SendQueue) -> bool {
+        self.clients.get(&client).is_some_and(|current| current.is_same(queue))
+    }
+
+    /// Gives the connection of the client `from` to the client `to`, and closes that client's previous one.
+    fn move_client(&mut self, from: ClientId, to: ClientId) {
+        if let Some(previous) = self.clients.remove(&from).and_then(|queue| self.clients.insert(to, queue)) {
+            previous.shutdown();
+        }
+        if let Some(pid) = self.pids.remove(&from) {
+            self.pids.insert(to, pid);
+        }
     }
 }

@@ -32,6 +32,10 @@ impl SendQueue {
         Self(Arc::new(Shared { socket, backlog: Mutex::default(), drained: Condvar::new() }))
     }
 
+    pub fn is_same(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+
     /// Writes or queues `bytes` without blocking. Errors are ignored, because the socket's reader notices a
     /// closed connection.
     pub fn send(&self, bytes: &[u8]) {

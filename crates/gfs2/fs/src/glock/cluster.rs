@@ -7,6 +7,9 @@ use threads::{Condvar, MutexGuard};
 
 use crate::lock_dlm::LockDlm;
 
+/// The name of the threads that call `CacheInvalidator::invalidate_pages`. They do no disk I/O.
+pub const PAGES_THREAD: &str = "gfs2-pages";
+
 /// Callbacks through which the file system invalidates the kernel's caches before it releases a glock.
 pub trait CacheInvalidator: Send + Sync {
     /// Invalidates an inode's cached attributes and, for a directory, its cached entries. Another node may
@@ -62,7 +65,7 @@ impl Cluster {
     }
 
     /// Wakes all threads that wait for a glock to change.
-    pub(super) fn notify(&self) {
+    pub fn notify(&self) {
         self.glocks_changed.notify_all();
     }
 

@@ -6,6 +6,7 @@ use cluster_api::dlm::Lvb;
 use gfs2_format::quota::QuotaId;
 use threads::{Instant, MutexGuard};
 
+use super::cluster::PAGES_THREAD;
 use super::name::{LockKind, LockMode, LockName};
 use super::table::demote::{DemotePlan, Demotion};
 use crate::error::Error;
@@ -102,7 +103,7 @@ impl FileSystem {
             // Use separate threads: writeback and freezing may need glocks that other nodes release only if this
             // worker keeps demoting.
             for name in plan.page_invalidations {
-                self.spawn("gfs2-pages", move |fs| {
+                self.spawn(PAGES_THREAD, move |fs| {
                     fs.invalidate_page_cache(name);
                     Ok(())
                 });

@@ -60,7 +60,7 @@ impl FileSystem {
     }
 
     /// Freezes this node at another node's request, and blocks until that node thaws the file system.
-    pub(super) fn follow_remote_freeze(&self) -> Result<(), Error> {
+    pub(crate) fn follow_remote_freeze(&self) -> Result<(), Error> {
         let Some(dlm) = self.cluster.dlm() else { return Ok(()) };
         self.merge_replayed_journals()?;
         match self.quiesce(Closure::Freeze) {

@@ -73,6 +73,18 @@ impl LockName {
     pub fn to_bytes(self) -> Vec<u8> {
         format!("{:8x}{:16x}", self.kind as u8, self.number).into_bytes()
     }
+
+    /// Decodes the result of `to_bytes`.
+    pub(crate) fn from_bytes(bytes: &[u8]) -> Option<Self> {
+        use LockKind::{Flock, Inode, Iopen, Journal, NonDisk, Quota, ResourceGroup};
+        let number = |digits: &[u8]| u64::from_str_radix(str::from_utf8(digits).ok()?.trim_start(), 16).ok();
+        let (kind, digits): (&[u8], &[u8]) = bytes.split_at_checked(8)?;
+        let kind: u64 = number(kind)?;
+        let kind: LockKind = [NonDisk, Inode, ResourceGroup, Iopen, Flock, Quota, Journal]
+            .into_iter()
+            .find(|known| *known as u64 == kind)?;
+        Some(Self { kind, number: number(digits)? })
+    }
 }
 
 /// The mode in which a node holds a glock.

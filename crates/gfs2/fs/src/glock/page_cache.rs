@@ -42,10 +42,14 @@ impl FileSystem {
     /// Returns whether the kernel may have cached pages of the inode. Always false unless the mount is
     /// shared.
     pub fn has_cached_pages(&self, ino: u64) -> bool {
-        self.core_unchecked()
-            .glocks
-            .as_ref()
-            .is_some_and(|glocks| glocks.has_cached_pages(LockName::inode(ino)))
+        let name: LockName = LockName::inode(ino);
+        let mut core: MutexGuard<'_, Core> = self.core_unchecked();
+        let Some(glocks) = core.glocks.as_mut() else { return false };
+        if glocks.take_inherited_pages(name) && glocks.request_demote_if_paged(name, LockMode::Exclusive) {
+            // One demotion spares all later writes the invalidation of pages that may not exist.
+            self.cluster.notify();
+        }
+        glocks.has_cached_pages(name)
     }
 
     /// Registers an open file through which the inode's pages may be modified by a mapping. Pair each call

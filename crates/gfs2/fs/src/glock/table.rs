@@ -7,6 +7,7 @@
 pub(super) mod acquire;
 pub(super) mod demote;
 mod kernel;
+mod resume;
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -56,6 +57,13 @@ struct Glock {
     lookups: u64,
     /// The glock covers one of this node's own system files, and is kept until unmount.
     is_pinned: bool,
+    /// The kernel may have lookups beyond `lookups`, which a previous daemon answered.
+    has_unknown_lookups: bool,
+    /// `page_cache` is an assumption about what a previous daemon let the kernel cache.
+    has_unknown_pages: bool,
+    /// A previous daemon may have been changing the inode, so the glock is kept until the kernel has resent that
+    /// daemon's requests.
+    awaits_resends: bool,
     /// Another node has tried to take this iopen glock exclusively, and leaves the deletion to this one.
     is_delete_requested: bool,
     /// A request to the lock manager for another mode is in progress.
@@ -76,7 +84,7 @@ struct Glock {
 
 impl Glock {
     fn is_in_use(&self) -> bool {
-        self.holders > 0 || self.lookups > 0
+        self.holders > 0 || self.lookups > 0 || self.has_unknown_lookups
     }
 
     /// Returns whether a demotion should be delayed because the glock is in active use and within its minimum

@@ -6,10 +6,12 @@ use std::time::Duration;
 use cluster_api::dlm::{ClientRequest, FileRange, Flags, LockResult, Mode, PlockOp, PlockResult};
 use rustc_hash::FxHashMap;
 use rustix::io::Errno;
+use threads::MutexGuard;
 
 use super::locks::{NewLock, Submitted};
-use super::{EMPTY_LVB, LockDlm};
+use super::{EMPTY_LVB, LockDlm, State};
 use crate::glock::name::{LockKind, LockName};
+use crate::handover::{HandoverKey, HandoverStore};
 
 /// Number of interrupted request IDs to remember; more than the server's threads can have received and not
 /// yet started.
@@ -57,13 +59,16 @@ impl LockDlm {
     ) -> Result<(), Errno> {
         let previous: Option<u64> = self.state().file_locks.flocks.remove(&(ino, owner));
         previous.map_or(Ok(()), |lock| self.unlock_flock(lock))?;
+        self.state().erase(HandoverKey::Flock { ino, owner });
         let Some(mode) = wanted else { return Ok(()) };
         let name: LockName = LockName { kind: LockKind::Flock, number: ino };
         let new: NewLock =
             NewLock { lock: self.state().next_id(), name, mode, flags: Flags::default(), wants_bast: false };
         match if waits { self.wait_for_flock(new, request)? } else { self.try_flock(new)? } {
             LockResult::Granted => {
-                self.state().file_locks.flocks.insert((ino, owner), new.lock);
+                let mut state: MutexGuard<'_, State> = self.state();
+                state.file_locks.flocks.insert((ino, owner), new.lock);
+                state.record(HandoverKey::Flock { ino, owner }, new.lock);
                 Ok(())
             }
             LockResult::Busy => Err(Errno::AGAIN),
@@ -113,17 +118,25 @@ impl LockDlm {
         open_file: u64,
         request: u64,
     ) -> Result<PlockResult, Errno> {
-        let number: u64 = self.state().next_id();
+        let mut state: MutexGuard<'_, State> = self.state();
+        let number: u64 = state.next_id();
         if matches!(op, PlockOp::Try | PlockOp::Wait) {
-            self.state().file_locks.plock_owners.insert((range.file, range.owner, open_file));
+            state.file_locks.plock_owners.insert((range.file, range.owner, open_file));
+            state.record(HandoverKey::PlockOwner { ino: range.file, owner: range.owner, open_file }, 0);
         }
+        if op == PlockOp::Wait {
+            state.record(HandoverKey::PlockWait(number), 0);
+        }
+        drop(state);
         self.connection.send(&ClientRequest::Plock { number, op, range })?;
         if op == PlockOp::Wait {
             self.allow_interrupt(request, ClientRequest::CancelPlock(number))?;
         }
         let result: PlockResult =
             self.wait_for(&self.completed, |state| state.file_locks.plock_results.remove(&number))?;
-        self.state().file_locks.interruptible.remove(&request);
+        let mut state: MutexGuard<'_, State> = self.state();
+        state.file_locks.interruptible.remove(&request);
+        state.erase(HandoverKey::PlockWait(number));
         match result {
             PlockResult::Cancelled => Err(Errno::INTR),
             result => Ok(result),
@@ -159,8 +172,39 @@ impl LockDlm {
         for (file, owner, open_file) in matching {
             let all = FileRange { file, start: 0, end: u64::MAX, owner, pid: 0, is_exclusive: false };
             self.plock(PlockOp::Unlock, all, open_file, 0)?;
+            let state: MutexGuard<'_, State> = self.state();
+            // Another thread of the owner may have taken a new lock meanwhile.
+            if !state.file_locks.plock_owners.contains(&(file, owner, open_file)) {
+                state.erase(HandoverKey::PlockOwner { ino: file, owner, open_file });
+            }
         }
         Ok(())
+    }
+
+    /// Takes over a previous daemon's file locks, given the IDs of its `flocks`. Withdraws the requests that it did
+    /// not answer, since the kernel resends them.
+    pub(super) fn adopt_file_locks(
+        &self,
+        mut flocks: BTreeSet<u64>,
+        store: &dyn HandoverStore,
+    ) -> Result<(), Errno> {
+        for (key, value) in store.entries() {
+            match key {
+                HandoverKey::Flock { ino, owner } if flocks.remove(&value) => {
+                    self.state().file_locks.flocks.insert((ino, owner), value);
+                }
+                HandoverKey::Flock { .. } => self.state().erase(key),
+                HandoverKey::PlockOwner { ino, owner, open_file } => {
+                    self.state().file_locks.plock_owners.insert((ino, owner, open_file));
+                }
+                HandoverKey::PlockWait(number) => {
+                    self.connection.send(&ClientRequest::CancelPlock(number))?;
+                    store.remove(key);
+                }
+                _ => {}
+            }
+        }
+        flocks.into_iter().try_for_each(|lock| self.unlock_flock(lock))
     }
 
     /// Registers how to cancel a lock request that was just sent, and cancels it at once if its FUSE request

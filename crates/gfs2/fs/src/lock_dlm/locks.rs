@@ -22,7 +22,7 @@ impl NamedLocks {
         self.names.get(&lock).copied()
     }
 
-    fn insert(&mut self, name: LockName, lock: u64) {
+    pub(super) fn insert(&mut self, name: LockName, lock: u64) {
         self.ids.insert(name, lock);
         self.names.insert(lock, name);
     }

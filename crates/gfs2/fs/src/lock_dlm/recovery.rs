@@ -7,6 +7,7 @@ use rustix::io::Errno;
 use threads::MutexGuard;
 
 use super::{LockDlm, State};
+use crate::handover::HandoverKey;
 
 /// Invariant: glocks are unblocked only by a recovery that began after the latest change of members.
 #[derive(Debug)]
@@ -19,12 +20,20 @@ pub(super) struct RecoveryState {
     generation: Option<u32>,
     /// For the journal ID of each departed member, the generation that removed it.
     departed: BTreeMap<u32, u32>,
+    /// The latest generation for which this node has unblocked glocks.
+    recovered_generation: u32,
 }
 
 impl Default for RecoveryState {
     /// A node that has just joined cannot know which journals are dirty.
     fn default() -> Self {
-        Self { epoch: 0, is_blocked: true, generation: Some(0), departed: BTreeMap::new() }
+        Self {
+            epoch: 0,
+            is_blocked: true,
+            generation: Some(0),
+            departed: BTreeMap::new(),
+            recovered_generation: 0,
+        }
     }
 }
 
@@ -38,10 +47,27 @@ impl RecoveryState {
         self.generation = None;
     }
 
+    /// Prepares for the lock manager to repeat all departures, of which a previous daemon has dealt with those up
+    /// to `recovered_generation`.
+    pub(super) fn resume(&mut self, recovered_generation: u32) {
+        self.start_lockspace_recovery();
+        self.recovered_generation = recovered_generation;
+    }
+
+    pub(super) fn recovered_generation(&self) -> u32 {
+        self.recovered_generation
+    }
+
+    /// Records the departures that the recovery with the number `generation` found.
+    pub(super) fn add_departures(&mut self, generation: u32, slots: &[u16]) {
+        let journals = slots.iter().filter_map(|slot| u32::from(*slot).checked_sub(1));
+        self.departed
+            .extend(journals.filter(|_| generation > self.recovered_generation).map(|jid| (jid, generation)));
+    }
+
     pub(super) fn finish_lockspace_recovery(&mut self, generation: u32, departed_slots: &[u16]) {
         self.generation = Some(generation);
-        let journals = departed_slots.iter().filter_map(|slot| u32::from(*slot).checked_sub(1));
-        self.departed.extend(journals.map(|jid| (jid, generation)));
+        self.add_departures(generation, departed_slots);
     }
 
     fn pending(&self) -> Option<PendingRecovery> {
@@ -119,6 +145,8 @@ impl LockDlm {
         if state.recovery.epoch == recovery.epoch {
             state.recovery.is_blocked = false;
             state.recovery.departed.clear();
+            state.recovery.recovered_generation = recovery.generation;
+            state.record(HandoverKey::RecoveredGeneration, recovery.generation.into());
             drop(state);
             self.recovery_changed.notify_all();
         }

@@ -69,6 +69,7 @@ impl FileSystem {
         fs.load_statfs(&files, own)?;
         fs.start_redo(redo.filter(|_| !options.spectator), &records)?;
         fs.finish_open(&superblock, &files, options)?;
+        fs.check_size()?;
         Ok((fs, done))
     }
 
@@ -79,7 +80,7 @@ impl FileSystem {
         Ok(())
     }
 
-    fn apply_redo_records(&self, records: &[Record]) -> Result<(), Error> {
+    pub(super) fn apply_redo_records(&self, records: &[Record]) -> Result<(), Error> {
         let mut sequence: u64 = records.first().map_or(0, |record| record.sequence);
         for record in records {
             if std::mem::replace(&mut sequence, record.sequence) != record.sequence {
@@ -93,7 +94,7 @@ impl FileSystem {
     }
 
     /// Commits the reapplied `records`, and starts recording new operations in `redo`.
-    fn start_redo(&self, redo: Option<RedoLog>, records: &[Record]) -> Result<(), Error> {
+    pub(super) fn start_redo(&self, redo: Option<RedoLog>, records: &[Record]) -> Result<(), Error> {
         let Some(mut redo) = redo else { return Ok(()) };
         if let Some(last) = records.last() {
             self.core()?.statfs.restore(last.statfs);
@@ -103,7 +104,7 @@ impl FileSystem {
         Ok(self.core()?.start_redo(redo)?)
     }
 
-    /// Applies the options, and loads what operations need.
+    /// Applies the options. Takes no glock.
     pub(super) fn finish_open(
         &self,
         superblock: &Superblock,
@@ -119,14 +120,24 @@ impl FileSystem {
         drop(core);
         self.set_discards(options.discard);
         self.set_quota_mode(options.quota)?;
-        self.load_rindex(files.rindex)?;
-        Ok(self.sync_statfs()?)
+        self.core()?.system_inodes.rindex = files.rindex;
+        Ok(())
+    }
+
+    /// Checks that the file system fits on the device, and brings the statfs counters up to date.
+    pub(super) fn check_size(&self) -> Result<(), OpenError> {
+        let needs: u64 = self.run(|tx| Ok(tx.core.rgrps.end()))?;
+        let has: u64 = self.device.size_bytes() >> self.geometry.block.shift();
+        if needs > has { Err(OpenError::TooShort { has, needs }) } else { Ok(self.sync_statfs()?) }
     }
 }
 
 /// Returns the uncommitted records in the redo log of a journal with the newest header `head`, and the IDs of the
 /// requests that previous processes completed.
-fn take_over(redo: Option<&mut RedoLog>, head: &LogHeader) -> Result<(Vec<Record>, FxHashSet<u64>), Error> {
+pub(super) fn take_over(
+    redo: Option<&mut RedoLog>,
+    head: &LogHeader,
+) -> Result<(Vec<Record>, FxHashSet<u64>), Error> {
     let Some(redo) = redo else { return Ok(Default::default()) };
     let records: Vec<Record> = redo.records(head.sequence.get())?;
     let done: FxHashSet<u64> = redo.take_over(&records)?;

@@ -11,6 +11,7 @@ use super::error::OpenError;
 use super::options::Options;
 use super::superblock::read_superblock;
 use super::system_files::{NodeFiles, SystemFiles};
+use crate::error::Error;
 use crate::file_system::FileSystem;
 use crate::glock::cluster::Cluster;
 use crate::glock::name::{LockMode, LockName};
@@ -43,10 +44,7 @@ impl FileSystem {
         if !dlm.try_lock(LockName::LIVE, LockMode::Shared)? {
             return Err(OpenError::MountedNolock);
         }
-        let device: Arc<LeasedDevice> = Arc::new(LeasedDevice::new(device, Arc::clone(dlm)));
-        let mut fs: Self = Self::new(device, Geometry::new(superblock.block_size()), options.memory_bytes);
-        fs.cluster = Cluster::new(Arc::clone(dlm), options.spectator);
-        let fs: Arc<Self> = Arc::new(fs);
+        let fs: Arc<Self> = Self::new_shared(device, &superblock, options, dlm);
         let master: u64 = superblock.master_dir.addr.get();
         let statfs: u64 = fs.read_system_files(master)?.statfs;
         let mut core: MutexGuard<'_, Core> = fs.core()?;
@@ -63,8 +61,7 @@ impl FileSystem {
         }
         let files: SystemFiles = fs.read_system_files(master)?;
         let own: &NodeFiles = files.node(dlm.journal_id())?;
-        fs.pin_inode_glock(own.statfs_change)?;
-        fs.pin_inode_glock(own.quota_change)?;
+        fs.pin_own_files(own)?;
         fs.load_statfs(&files, own)?;
         if !options.spectator {
             let head: LogHeader = own.journal.find_head(&*fs.device)?;
@@ -72,8 +69,25 @@ impl FileSystem {
         }
         fs.core()?.rgrps.set_node_share(dlm.journal_id(), files.nodes.len());
         fs.finish_open(&superblock, &files, options)?;
+        fs.check_size()?;
         fs.release_freeze_glock(&mut *fs.core()?)?;
         Ok(fs)
+    }
+
+    pub(super) fn new_shared(
+        device: Box<dyn Device>,
+        superblock: &Superblock,
+        options: &Options,
+        dlm: &Arc<LockDlm>,
+    ) -> Arc<Self> {
+        let device: Arc<LeasedDevice> = Arc::new(LeasedDevice::new(device, Arc::clone(dlm)));
+        let mut fs: Self = Self::new(device, Geometry::new(superblock.block_size()), options.memory_bytes);
+        fs.cluster = Cluster::new(Arc::clone(dlm), options.spectator);
+        Arc::new(fs)
+    }
+
+    pub(super) fn pin_own_files(&self, own: &NodeFiles) -> Result<(), Error> {
+        [own.statfs_change, own.quota_change].into_iter().try_for_each(|ino| self.pin_inode_glock(ino))
     }
 
     /// Takes the freeze glock and this node's journal, after all journals are recovered.

@@ -76,14 +76,6 @@ impl Transaction<'_> {
 }
 
 impl FileSystem {
-    /// Reads the resource group index and checks that the file system fits on the device.
-    pub(super) fn load_rindex(&self, file: u64) -> Result<(), OpenError> {
-        self.core()?.system_inodes.rindex = file;
-        let needs = self.run(|tx| Ok(tx.core.rgrps.end()))?;
-        let has = self.device.size_bytes() >> self.geometry.block.shift();
-        if needs > has { Err(OpenError::TooShort { has, needs }) } else { Ok(()) }
-    }
-
     /// Locates the system files, bypassing the cache. Takes no glocks, because their holders may be waiting for a
     /// recovery that needs the result. Retries on a shared mount, where another node may be adding a journal;
     /// journals in use are always on disk.

@@ -121,8 +121,17 @@ impl FileSystem {
     /// # Errors
     /// ENOSPC, EDQUOT, EFBIG or EPERM, in which case nothing was written.
     pub fn append(&self, ino: u64, payload: &[u8]) -> Result<u64, Error> {
+        self.append_reporting(ino, payload, |_| {})
+    }
+
+    /// Like `append`, but passes the offset to `report` before anything is written.
+    ///
+    /// # Errors
+    /// ENOSPC, EDQUOT, EFBIG or EPERM, in which case nothing was written.
+    pub fn append_reporting(&self, ino: u64, payload: &[u8], report: impl FnOnce(u64)) -> Result<u64, Error> {
         let _guard = self.lock_inode_for_write(ino)?;
         let end = self.attributes(ino)?.size;
+        report(end);
         self.write_locked(ino, end, payload).map(|()| end)
     }
 

@@ -3,6 +3,7 @@
 mod failing_device;
 mod kernel_peer;
 mod lock_manager;
+mod restart;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -11,6 +12,10 @@ use std::time::Duration;
 
 use self::failing_device::{DiskPath, FailingDevice};
 use self::lock_manager::{LOCKSPACE, LockManager};
+use self::restart::{
+    a_freeze_survives_a_restart_of_either_node, a_restarted_daemon_recovers_a_node_that_failed_meanwhile,
+    uncommitted_operations_survive_a_restart,
+};
 use block::Device;
 use gfs2_fs::{
     Attributes, Error, FileSystem, FileType, LockDlm, NewInode, OpenError, Options, QuotaId, QuotaMode,
@@ -34,6 +39,9 @@ macro_rules! with_both_protocols {
 }
 
 with_both_protocols!(
+    uncommitted_operations_survive_a_restart,
+    a_restarted_daemon_recovers_a_node_that_failed_meanwhile,
+    a_freeze_survives_a_restart_of_either_node,
     changes_are_visible_on_the_other_node,
     nodes_work_side_by_side,
     a_failed_node_is_recovered,

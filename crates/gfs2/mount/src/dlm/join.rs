@@ -1,5 +1,6 @@
 //! Joins a file system's lockspace, after checking the cluster's name and quorum.
 
+use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use gfs2_fs::LockDlm;
 
 use super::DlmSocket;
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The interval between attempts to connect to a lock manager that the cluster is about to start.
 const CONNECT_RETRY_INTERVAL: Duration = Duration::from_millis(50);
@@ -43,7 +44,7 @@ pub enum JoinError {
 /// Joins the lockspace of the lock table `CLUSTER:NAME`. If
 /// there is no quorum or no lock manager yet, fails unless `waits` is given; then it reports the reason
 /// through `waits` and blocks indefinitely.
-pub fn join(table: &str, waits: Option<&dyn Fn(&str)>) -> Result<Arc<LockDlm>, JoinError> {
+pub fn join(table: &str, waits: Option<&dyn Fn(&str)>) -> Result<(Arc<LockDlm>, OwnedFd), JoinError> {
     let (theirs, name) =
         table.split_once(':').ok_or_else(|| JoinError::InvalidLockTable(table.to_owned()))?;
     let (ours, is_quorate): (String, bool) = cluster().ok_or(JoinError::NoCluster)?;
@@ -53,15 +54,14 @@ pub fn join(table: &str, waits: Option<&dyn Fn(&str)>) -> Result<Arc<LockDlm>, J
     if !is_quorate {
         waits.ok_or(JoinError::NoQuorum)?("until the cluster has quorum on this node");
     }
-    let socket: DlmSocket =
-        DlmSocket::new(connect_to_lock_manager(waits)?.into_stream()).map_err(|_| JoinError::NotRunning)?;
-    Ok(LockDlm::join(Box::new(socket), name)?)
+    let (socket, descriptor): (DlmSocket, OwnedFd) = DlmSocket::new(connect_to_lock_manager(waits)?)?;
+    Ok((LockDlm::join(Box::new(socket), name)?, descriptor))
 }
 
 /// Keeps other nodes from mounting until this process exits, for a `lock_nolock` mount. Does nothing if this node
 /// cannot join the lockspace.
 pub fn exclude_others(table: &str) -> Result<(), JoinError> {
-    let is_refused: bool = join(table, None).is_ok_and(|dlm| dlm.exclude_other_nodes() == Ok(false));
+    let is_refused: bool = join(table, None).is_ok_and(|(dlm, _)| dlm.exclude_other_nodes() == Ok(false));
     if is_refused { Err(JoinError::MountedByOthers) } else { Ok(()) }
 }
 

@@ -1,12 +1,15 @@
 //! Requests on open files: open, write, fallocate and lseek.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use fuse::abi::{FOPEN_DIRECT_IO, FOPEN_KEEP_CACHE, FallocateIn, LseekIn, OpenOut, WriteIn};
 use fuse::{Answer, Call, Errno, MountFlags, Operation};
-use gfs2_fs::{Error, Flags, Seek};
+use gfs2_fs::{Error, Flags, HandoverKey, HandoverStore, ReplyGuard, Seek};
 
 use super::{Handler, Outcome, errno_of};
+use crate::handover_table::HandoverTable;
+use crate::kernel_cache::spawn_notification;
 use crate::privileges;
 
 /// The `FALLOC_FL_KEEP_SIZE` mode bit of fallocate(2): the file size does not change.
@@ -40,16 +43,18 @@ impl Handler {
     /// Chooses the file handle and caching mode for an open file. `flags` are those of open(2).
     pub(super) fn open_reply(&self, ino: u64, flags: u32) -> Result<OpenOut, Errno> {
         let access = flags & libc::O_ACCMODE as u32;
-        if !self.is_shared {
+        let Some(shared) = &self.shared else {
             return Ok(self.low_space.open(&self.fs, access != libc::O_RDONLY as u32));
-        }
+        };
+        let open_file: u64 = self.next_file_handle.fetch_add(1, Relaxed);
         if access == libc::O_RDWR as u32 {
             self.fs.add_mapping(ino).map_err(errno_of)?;
+            shared.handover.set(HandoverKey::Mapping { ino, open_file }, 0);
         }
         // Writes bypass the page cache, because the kernel's idea of the size and contents may be stale.
         let is_read = access == libc::O_RDONLY as u32;
         let open_flags = if is_read { FOPEN_KEEP_CACHE } else { FOPEN_DIRECT_IO };
-        Ok(OpenOut { open_flags, fh: self.next_file_handle.fetch_add(1, Relaxed), ..OpenOut::default() })
+        Ok(OpenOut { open_flags, fh: open_file, ..OpenOut::default() })
     }
 
     /// Updates the access time when an inode is opened or its link is read, since later reads may be served
@@ -67,31 +72,60 @@ impl Handler {
     }
 
     /// Answers a WRITE request on a shared mount.
-    pub(super) fn write_shared(&self, call: Call) {
+    pub(super) fn write_shared(&self, call: Call, handover: &Arc<HandoverTable>) {
         let request = call.request();
         let Operation::Write(write, bytes) = request.operation else { return };
-        let (node, ino) = (request.node, self.ino(request.node));
-        let written = self.drop_privileges(ino, write).and_then(|()| {
-            if write.flags & libc::O_APPEND as u32 != 0 {
-                // Ignore the kernel's offset: another node may have extended the file since.
-                return self.fs.append(ino, bytes);
-            }
-            self.fs.write(ino, write.offset, bytes).map(|()| write.offset)
-        });
+        let (node, ino, number): (u64, u64, u64) =
+            (request.node, self.ino(request.node), request.unique.number());
+        let written: Result<u64, Error> = self.write_once(ino, write, bytes, number, handover);
         let (size, is_from_cache) = (write.size, write.write_flags & fuse::abi::WRITE_CACHE != 0);
         match written {
             Ok(offset) if !is_from_cache && self.fs.has_cached_pages(ino) => {
                 // The kernel invalidated this range before the write, but a reader may have cached it again.
                 // Invalidate in another thread, because that waits for reads which this thread may have to
                 // answer.
-                let notifier = self.notifier.clone();
-                std::thread::spawn(move || {
+                let (notifier, handover) = (self.notifier.clone(), Arc::clone(handover));
+                spawn_notification(move || {
                     let _ = notifier.invalidate_inode(node, offset as i64, size.into());
                     call.answer(Ok(Answer::Written(size)));
+                    handover.remove(HandoverKey::Written(number));
                 });
             }
-            written => call.answer(written.map(|_| Answer::Written(size)).map_err(errno_of)),
+            written => {
+                call.answer(written.map(|_| Answer::Written(size)).map_err(errno_of));
+                handover.remove(HandoverKey::Written(number));
+            }
         }
+    }
+
+    /// Executes the WRITE with the ID `number`, or completes it if a previous worker began it. Returns its offset.
+    fn write_once(
+        &self,
+        ino: u64,
+        write: &WriteIn,
+        bytes: &[u8],
+        number: u64,
+        handover: &HandoverTable,
+    ) -> Result<u64, Error> {
+        if let Some(offset) = handover.get(HandoverKey::Written(number)) {
+            return Ok(offset);
+        }
+        // Keeps other nodes from the file until the outcome is recorded.
+        let _guard: ReplyGuard<'_> = self.fs.begin_reply();
+        self.drop_privileges(ino, write)?;
+        let begun: HandoverKey = HandoverKey::WriteOffset(number);
+        // An append ignores the kernel's offset: another node may have extended the file since.
+        let offset: Option<u64> =
+            if write.flags & libc::O_APPEND as u32 == 0 { Some(write.offset) } else { handover.get(begun) };
+        let written: Result<u64, Error> = match offset {
+            Some(offset) => self.fs.write(ino, offset, bytes).map(|()| offset),
+            None => self.fs.append_reporting(ino, bytes, |offset| handover.set(begun, offset)),
+        };
+        if let Ok(offset) = written {
+            handover.set(HandoverKey::Written(number), offset);
+        }
+        handover.remove(begun);
+        written
     }
 
     pub(super) fn drop_privileges(&self, ino: u64, write: &WriteIn) -> Result<(), Error> {

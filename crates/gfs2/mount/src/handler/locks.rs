@@ -36,7 +36,7 @@ impl Handler {
     }
 
     fn plock(&self, ino: u64, args: &LkIn, op: PlockOp, request: &Request<'_>) -> Result<PlockResult, Errno> {
-        let dlm = self.dlm.as_ref().ok_or(Errno::NOSYS)?;
+        let dlm = self.dlm().ok_or(Errno::NOSYS)?;
         let range = FileRange {
             file: ino,
             start: args.lk.start,
@@ -56,7 +56,7 @@ impl Handler {
         waits: bool,
         request: &Request<'_>,
     ) -> Result<(), Errno> {
-        let dlm = self.dlm.as_ref().ok_or(Errno::NOSYS)?;
+        let dlm = self.dlm().ok_or(Errno::NOSYS)?;
         let mode = match kind {
             libc::F_RDLCK => Some(Mode::Pr),
             libc::F_WRLCK => Some(Mode::Ex),

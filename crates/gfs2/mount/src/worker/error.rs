@@ -12,9 +12,11 @@ pub(super) enum WorkerError {
     #[error("{0}")]
     Open(#[from] OpenError),
     #[error(
-        "a mount with io_uring or lock_dlm cannot be resumed after its daemon has exited; unmount it and mount it again"
+        "a mount with io_uring, or on a lock manager of the first release, cannot be resumed after its daemon has exited; unmount it and mount it again"
     )]
     NotRestartable,
+    #[error("cannot take over the previous daemon's locks: {0}; unmount the file system and mount it again")]
+    Resume(gfs2_fs::JoinError),
     #[error("{0}")]
     Join(#[from] dlm::JoinError),
     #[error(

@@ -1,9 +1,11 @@
 //! The faults and administrative actions that are injected during a workload.
 
+use std::process::Command;
 use std::thread::sleep;
 use std::time::Duration;
 
 use super::stage::Stage;
+use crate::subprocess::output;
 
 /// A fault or administrative action that a test injects while several servers run a workload on a shared
 /// GFS2.
@@ -33,6 +35,9 @@ const PAUSE_SHORTLY: &str =
     kill -STOP $daemons; sleep 0.1; kill -CONT $daemons; sleep 0.1";
 
 const KILL_MOUNT: &str = "kill -9 $(pgrep -f '[m]ount.gfs2 --holder') $(pgrep -f '[m]ount.gfs2 --worker')";
+
+/// Kills the mount's worker, and waits until its successor answers.
+const KILL_WORKER: &str = "kill -9 $(pgrep -f '[m]ount.gfs2 --worker') && stat -f /clustered";
 
 /// A shell script that adds a journal to a mounted GFS2, grows it, and checks the new size.
 const GROW: &str = "blocks() { stat -f -c %b /clustered; }
@@ -71,6 +76,54 @@ pub const FAULTS: &[Fault] = &[
         name: "mount-killed",
         victims: &[1],
         inject: |stage| drop(stage.lab.inside("b", KILL_MOUNT)),
+        ..NOTHING
+    },
+    Fault {
+        name: "workers-killed",
+        victims: &[],
+        inject: |stage| {
+            ["b", "c", "a"]
+                .iter()
+                .cycle()
+                .take(9)
+                .for_each(|server| drop(stage.lab.inside(server, KILL_WORKER)))
+        },
+        ..NOTHING
+    },
+    Fault {
+        name: "workers-upgraded",
+        victims: &[],
+        inject: |stage| {
+            let upgrade: &str = "old=$(pgrep -f '[m]ount.gfs2 --worker') && lockstep gfs2 upgrade /clustered
+                while kill -0 $old 2>/dev/null; do sleep 0.02; done; stat -f /clustered";
+            ["a", "b", "c"].iter().for_each(|server| drop(stage.lab.inside(server, upgrade)));
+        },
+        ..NOTHING
+    },
+    Fault {
+        name: "restart-during-recovery",
+        victims: &[1],
+        inject: |stage| {
+            // The stopped worker is told of the failure, but never acts on it.
+            stage.lab.inside("a", "kill -STOP $(pgrep -f '[m]ount.gfs2 --worker')");
+            stage.lab.fault(&["power-cut", "b"]);
+            sleep(LONG);
+            ["a", "c"].iter().for_each(|server| drop(stage.lab.inside(server, KILL_WORKER)));
+        },
+        ..NOTHING
+    },
+    Fault {
+        name: "restart-while-frozen",
+        victims: &[],
+        inject: |stage| {
+            let digest = || output(Command::new("cksum").arg(stage.disk())).expect("the disk is readable");
+            stage.lab.inside("a", "lockstep gfs2 freeze /clustered");
+            let before: String = digest();
+            ["a", "b"].iter().for_each(|server| drop(stage.lab.inside(server, KILL_WORKER)));
+            sleep(LONG);
+            assert_eq!(digest(), before, "the frozen disk has changed");
+            stage.lab.inside("a", "lockstep gfs2 thaw /clustered");
+        },
         ..NOTHING
     },
     Fault {

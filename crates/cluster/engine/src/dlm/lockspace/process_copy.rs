@@ -8,6 +8,11 @@ use super::wire::{ALTMODE, DEMOTED, NOT_THE_MASTER, RESULTS, VALNOTVALID, messag
 use super::{Effect, Lockspace};
 
 impl Lockspace {
+    /// Whether the master has yet to answer a cancel of this lock.
+    pub fn is_cancelling(&self, number: u32) -> bool {
+        self.locks.get(&number).is_some_and(|lkb| lkb.awaiting_reply == Some(MessageKind::Cancel))
+    }
+
     /// Sends a conversion, unlock or cancel to the lock's master.
     pub(super) fn send_operation(&mut self, number: u32, kind: MessageKind, out: &mut Vec<Effect>) {
         self.send_operation_to(self.locks[&number].master, number, kind, out);

@@ -12,6 +12,8 @@ pub(super) enum RequestError {
     AlreadyJoined,
     #[error("this connection has not joined a lockspace")]
     NotJoined,
+    #[error("the locks of that client are gone: this node was evicted, or its lock manager was restarted")]
+    NotResumable,
     #[error("this client has no lock {0}")]
     UnknownLock(u64),
     #[error("this client already has a lock {0}")]
@@ -33,6 +35,12 @@ impl LockspaceEntry {
     ) -> Result<(), RequestError> {
         let client_state =
             self.clients.get_mut(&client).expect("a disconnect is queued after the client's requests");
+        if let ClientRequest::Lock { lock, .. }
+        | ClientRequest::Convert { lock, .. }
+        | ClientRequest::Unlock { lock, .. } = request
+        {
+            client_state.resume.begin_operation(lock);
+        }
         let number =
             |lock: u64| client_state.locks.get(&lock).copied().ok_or(RequestError::UnknownLock(lock));
         // The client id stands in for the pid, which means nothing on other nodes.
@@ -41,8 +49,13 @@ impl LockspaceEntry {
             ClientRequest::Join(_)
             | ClientRequest::RequireRecovery
             | ClientRequest::MarkClean
-            | ClientRequest::WatchRecovery => {
-                unreachable!("these requests are never deferred")
+            | ClientRequest::WatchRecovery
+            | ClientRequest::Resume(_) => {
+                unreachable!("the manager handles these requests")
+            }
+            ClientRequest::AllowResume(token) => {
+                client_state.resume.allow(token);
+                Ok(())
             }
             ClientRequest::Lock { lock, name, mode, flags, wants_bast } => {
                 if number(lock).is_ok() {
@@ -89,6 +102,18 @@ impl LockspaceEntry {
                 Ok(())
             }
         }
+    }
+
+    /// Whether the next deferred request changes a lock that was granted while a cancel was on its way to the
+    /// master. It must wait for the master's reply, of which the client knows nothing.
+    pub(super) fn next_awaits_cancel_reply(&self) -> bool {
+        let Some((client, Some(ClientRequest::Convert { lock, .. } | ClientRequest::Unlock { lock, .. }))) =
+            self.deferred.front()
+        else {
+            return false;
+        };
+        let number: Option<&u32> = self.clients.get(client).and_then(|client| client.locks.get(lock));
+        number.is_some_and(|number| self.lockspace.is_cancelling(*number))
     }
 
     pub(super) fn release_client(&mut self, client: ClientId, out: &mut Vec<Effect>) {
@@ -150,6 +175,9 @@ impl LockspaceEntry {
         }
         let is_released = state.is_none();
         let client_state = self.clients.get_mut(&client).expect("a lock's owner exists");
+        if result != LockResult::NoOp {
+            client_state.resume.end_operation(lock, is_released);
+        }
         if is_released {
             client_state.locks.remove(&lock);
             self.owners.remove(&number);

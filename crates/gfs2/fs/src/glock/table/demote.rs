@@ -66,6 +66,9 @@ impl GlockTable {
             let Some(glock) = self.glocks.get_mut(name).filter(|glock| !glock.is_pinned) else {
                 return false;
             };
+            if glock.awaits_resends {
+                return true;
+            }
             if glock.poll_hold_time(now) {
                 plan.retry_after = Some(USE_INTERVAL);
                 return true;

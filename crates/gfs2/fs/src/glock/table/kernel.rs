@@ -46,7 +46,7 @@ impl GlockTable {
 
     /// Drops all kernel lookups, and returns the inodes that other nodes have left this one to delete.
     pub(in crate::glock) fn remove_all_lookups(&mut self) -> Vec<u64> {
-        self.glocks.values_mut().for_each(|glock| glock.lookups = 0);
+        self.glocks.values_mut().for_each(|glock| (glock.lookups, glock.has_unknown_lookups) = (0, false));
         self.glocks
             .iter()
             .filter(|(_, glock)| glock.is_delete_requested)
@@ -54,13 +54,15 @@ impl GlockTable {
             .collect()
     }
 
-    /// Returns whether the kernel references the inode.
+    /// Returns whether the kernel may reference the inode.
     pub fn has_lookups(&self, ino: u64) -> bool {
-        self.glocks.get(&LockName::iopen(ino)).is_some_and(|glock| glock.lookups > 0)
+        self.glocks
+            .get(&LockName::iopen(ino))
+            .is_some_and(|glock| glock.lookups > 0 || glock.has_unknown_lookups)
     }
 
     /// Counts an open file through which the inode's pages may be modified by a mapping.
-    pub(in crate::glock) fn add_mapping(&mut self, ino: u64) {
+    pub fn add_mapping(&mut self, ino: u64) {
         *self.mapped.entry(ino).or_default() += 1;
     }
 

@@ -24,6 +24,7 @@ pub struct State {
     nodes: BTreeMap<u32, (Manager, Option<Sender<ClientEvent>>)>,
     /// Nodes that get no blocking callbacks, and so keep their glocks.
     pub deaf: BTreeSet<u32>,
+    restarts: BTreeMap<u32, u32>,
     /// Nodes whose requests are held back.
     paused: BTreeMap<u32, Vec<ClientRequest>>,
     /// A node that fails as soon as another requests a journal lock or the mount lock.
@@ -40,17 +41,29 @@ impl LockManager {
     }
 
     pub fn connect(self: &Arc<Self>, node: u32) -> Connection {
-        let (events, receiver) = channel();
-        events.send(ClientEvent::WriteLease(u64::MAX)).unwrap();
-        let manager =
-            if self.has_kernel_peers { Manager::with_kernel_peers(node) } else { Manager::new(node) };
-        assert!(self.state().nodes.insert(node, (manager, Some(events))).is_none(), "node {node} exists");
-        Connection { manager: Arc::clone(self), node, events: Mutex::new(receiver) }
+        let manager = Manager::new(node);
+        assert!(self.state().nodes.insert(node, (manager, None)).is_none(), "node {node} exists");
+        self.reconnect(node)
     }
 
     /// Removes nodes from the cluster, as after a power cut.
     pub fn fail_nodes(&self, gone: &[u32]) {
         self.state().fail_nodes(gone);
+    }
+
+    /// Cuts a node's client off without telling its lock manager, as when the client's process dies.
+    pub fn detach(&self, node: u32) {
+        let mut state = self.state();
+        state.nodes.get_mut(&node).unwrap().1 = None;
+        *state.restarts.entry(node).or_default() += 1;
+    }
+
+    pub fn reconnect(self: &Arc<Self>, node: u32) -> Connection {
+        let mut state = self.state();
+        let (events, receiver) = channel();
+        state.nodes.get_mut(&node).unwrap().1 = Some(events);
+        let restarts = state.restarts.get(&node).copied();
+        Connection { manager: Arc::clone(self), node, restarts, events: Mutex::new(receiver) }
     }
 
     pub fn pause(&self, node: u32) {
@@ -88,7 +101,6 @@ impl State {
                     manager.receive(from, packet, &mut out);
                     queue.extend(out.into_iter().map(|output| (to, output)));
                 }
-                Output::Event(_, ClientEvent::Refused(why)) => panic!("node {from}: {why}"),
                 Output::Event(_, ClientEvent::Blocking { .. }) if self.deaf.contains(&from) => {}
                 Output::Event(_, event) => {
                     drop(self.nodes[&from].1.as_ref().map(|events| events.send(event)))
@@ -122,6 +134,7 @@ impl State {
 pub struct Connection {
     manager: Arc<LockManager>,
     node: u32,
+    restarts: Option<u32>,
     events: Mutex<Receiver<ClientEvent>>,
 }
 
@@ -134,7 +147,10 @@ impl DlmConnection for Connection {
         {
             state.fail_nodes(&[gone]);
         }
-        state.nodes.get(&self.node).and_then(|(_, events)| events.as_ref()).ok_or(Errno::SHUTDOWN)?;
+        let events = state.nodes.get(&self.node).and_then(|(_, events)| events.clone());
+        let events = events
+            .filter(|_| state.restarts.get(&self.node).copied() == self.restarts)
+            .ok_or(Errno::SHUTDOWN)?;
         if let Some(held_back) = state.paused.get_mut(&self.node) {
             held_back.push(request.clone());
             return Ok(());
@@ -143,16 +159,26 @@ impl DlmConnection for Connection {
         if matches!(request, ClientRequest::Join(_)) {
             state.settle();
         }
+        if matches!(request, ClientRequest::RequireRecovery | ClientRequest::Resume(_)) {
+            let _ = events.send(ClientEvent::WriteLease(u64::MAX));
+        }
         Ok(())
     }
 
     fn receive(&self) -> Option<ClientEvent> {
-        self.events.lock().unwrap().recv().ok()
+        let mut event = self.events.lock().unwrap().recv().ok()?;
+        // A manager with kernel peers would need Corosync's groups. A mount sees no other difference.
+        if let ClientEvent::Joined { has_kernel_peers, .. } = &mut event {
+            *has_kernel_peers = self.manager.has_kernel_peers;
+        }
+        Some(event)
     }
 
     fn close(&self) {
         let mut state = self.manager.state();
-        if state.nodes.get_mut(&self.node).is_some_and(|(_, events)| events.take().is_some()) {
+        if state.restarts.get(&self.node).copied() == self.restarts
+            && state.nodes.get_mut(&self.node).is_some_and(|(_, events)| events.take().is_some())
+        {
             state.drive(self.node, |manager, out| manager.disconnect_client(CLIENT, out));
             state.settle();
         }

@@ -1,0 +1,61 @@
+//! The transitions for glocks that a previous daemon of the mount held. What the kernel has cached under them is
+//! unknown, so the worst is assumed.
+
+use std::collections::BTreeMap;
+
+use super::{Glock, GlockTable, PageCacheState};
+use crate::glock::name::{LockKind, LockMode, LockName};
+
+impl GlockTable {
+    /// Enters the previous daemon's glocks. Returns the inodes that the kernel may reference.
+    pub fn inherit(&mut self, held: &BTreeMap<LockName, LockMode>, root: u64) -> Vec<u64> {
+        for (name, mode) in held {
+            let is_inode: bool = name.kind == LockKind::Inode;
+            let is_referenced: bool = is_inode && held.contains_key(&LockName::iopen(name.number));
+            let is_visible: bool = is_referenced || *name == LockName::inode(root);
+            let glock: Glock = Glock {
+                mode: Some(*mode),
+                is_cached_by_kernel: is_inode,
+                page_cache: if is_referenced { PageCacheState::Cached } else { PageCacheState::Empty },
+                has_unknown_lookups: name.kind == LockKind::Iopen,
+                has_unknown_pages: is_referenced,
+                awaits_resends: is_visible && *mode == LockMode::Exclusive,
+                ..Glock::default()
+            };
+            self.glocks.insert(*name, glock);
+        }
+        held.keys().filter(|name| name.kind == LockKind::Iopen).map(|name| name.number).collect()
+    }
+
+    /// Allows all inherited glocks to be demoted.
+    pub fn end_resends(&mut self) {
+        self.glocks.values_mut().for_each(|glock| glock.awaits_resends = false);
+    }
+
+    /// Returns whether the kernel may have lookups of the inode that this daemon has not counted.
+    pub fn has_inherited_lookups(&self, ino: u64) -> bool {
+        self.glocks.get(&LockName::iopen(ino)).is_some_and(|glock| glock.has_unknown_lookups)
+    }
+
+    /// Records that the kernel did not know the inode, so that the lookups counted since are all there are.
+    pub fn clear_inherited_lookups(&mut self, ino: u64) {
+        if let Some(glock) = self.glocks.get_mut(&LockName::iopen(ino)).filter(|glock| glock.lookups == 0) {
+            glock.has_unknown_lookups = false;
+            self.idle_inodes.push_back(ino);
+        }
+    }
+
+    /// Returns whether the inode's pages are only assumed to be cached. Does so once.
+    pub(in crate::glock) fn take_inherited_pages(&mut self, name: LockName) -> bool {
+        self.glocks.get_mut(&name).is_some_and(|glock| std::mem::take(&mut glock.has_unknown_pages))
+    }
+
+    /// Adapts the freeze glock to whether this node had frozen the file system. Returns true if this node does
+    /// not hold the glock, and so must stay frozen until it has reacquired it.
+    pub fn resume_freeze(&mut self, is_freezer: bool) -> bool {
+        let glock: &mut Glock = self.glocks.entry(LockName::FREEZE).or_default();
+        glock.holders = u64::from(is_freezer);
+        glock.is_changing = glock.mode.is_none();
+        glock.is_changing
+    }
+}

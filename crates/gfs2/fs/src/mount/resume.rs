@@ -1,0 +1,129 @@
+//! Continues a shared mount in a new daemon, with the glocks that the previous one held.
+//!
+//! Those glocks cover every block in this node's journal and redo log, so both are replayed without asking any
+//! other node.
+
+use std::sync::Arc;
+
+use block::Device;
+use gfs2_format::Superblock;
+use gfs2_format::log::LogHeader;
+use gfs2_format::quota::StatfsChange;
+use rustc_hash::FxHashSet;
+use threads::MutexGuard;
+
+use super::error::OpenError;
+use super::open::take_over;
+use super::options::Options;
+use super::superblock::read_superblock;
+use super::system_files::{NodeFiles, SystemFiles};
+use crate::error::Error;
+use crate::file_system::FileSystem;
+use crate::glock::cluster::CacheInvalidator;
+use crate::glock::table::GlockTable;
+use crate::lock_dlm::LockDlm;
+use crate::lock_dlm::resume::InheritedGlocks;
+use crate::redo::{Record, RedoLog};
+use crate::transaction::gate::Closure;
+use crate::transaction::state::Core;
+
+/// What the previous daemon of a shared mount has left.
+pub struct Inheritance {
+    pub glocks: InheritedGlocks,
+    pub redo: RedoLog,
+    /// The inode of each open file for which `add_mapping` was called.
+    pub mappings: Vec<u64>,
+}
+
+impl FileSystem {
+    /// Records all further operations of a shared mount in `redo`, so that another daemon can `resume_shared`.
+    ///
+    /// # Errors
+    /// If the file system has withdrawn.
+    pub fn record_operations(&self, redo: RedoLog) -> Result<(), Error> {
+        self.commit()?;
+        self.start_redo(Some(redo), &[])
+    }
+
+    /// Continues a shared mount. `kernel` makes the cache invalidator, given the root's inode number. Also returns
+    /// the IDs of the requests that completed but may be resent. Call `end_resends` once they are answered.
+    ///
+    /// # Errors
+    /// If the device or the file system fails. The node has then left the lockspace.
+    pub fn resume_shared<K: CacheInvalidator + 'static>(
+        device: Box<dyn Device>,
+        options: &Options,
+        dlm: Arc<LockDlm>,
+        inheritance: Inheritance,
+        kernel: impl FnOnce(u64) -> K,
+    ) -> Result<(Arc<Self>, FxHashSet<u64>), OpenError> {
+        let resume = || {
+            let superblock: Superblock = read_superblock(&*device)?;
+            let fs: Arc<Self> = Self::new_shared(device, &superblock, options, &dlm);
+            fs.set_invalidator(kernel(superblock.root_dir.addr.get()));
+            let completed: FxHashSet<u64> = fs.take_over_mount(&dlm, &superblock, options, inheritance)?;
+            Ok((fs, completed))
+        };
+        resume().inspect_err(|_| dlm.leave(false))
+    }
+
+    /// Lets other nodes have the inodes that the previous daemon was changing. Until then, a resent request finds
+    /// them as that daemon left them.
+    pub fn end_resends(&self) {
+        self.core_unchecked().glocks.iter_mut().for_each(GlockTable::end_resends);
+        self.cluster.notify();
+    }
+
+    fn take_over_mount(
+        self: &Arc<Self>,
+        dlm: &Arc<LockDlm>,
+        superblock: &Superblock,
+        options: &Options,
+        inheritance: Inheritance,
+    ) -> Result<FxHashSet<u64>, OpenError> {
+        let Inheritance { glocks: inherited, mut redo, mappings } = inheritance;
+        let files: SystemFiles = self.read_system_files(superblock.master_dir.addr.get())?;
+        let own: &NodeFiles = files.node(dlm.journal_id())?;
+        let head: LogHeader = self.replay(own, options.spectator)?;
+        let (records, completed): (Vec<Record>, FxHashSet<u64>) = take_over(Some(&mut redo), &head)?;
+        if !options.spectator {
+            self.start_journal(own, &head)?;
+        }
+        self.apply_redo_records(&records)?;
+        // Reading `statfs` without its glock is harmless: each sync rereads it.
+        self.load_statfs(&files, own)?;
+        self.start_redo(Some(redo), &records)?;
+        self.flush_and_checkpoint()?;
+
+        let mut core: MutexGuard<'_, Core> = self.core()?;
+        core.enable_glocks();
+        let is_freezer: bool = core.gate.is_frozen();
+        let glocks: &mut GlockTable = core.glocks.get_or_insert_default();
+        let referenced: Vec<u64> = glocks.inherit(&inherited.0, superblock.root_dir.addr.get());
+        mappings.into_iter().for_each(|ino| glocks.add_mapping(ino));
+        let must_follow: bool = glocks.resume_freeze(is_freezer);
+        if must_follow {
+            core.gate.close(Closure::Freeze);
+        }
+        core.rgrps.set_node_share(dlm.journal_id(), files.nodes.len());
+        drop(core);
+        self.pin_own_files(own)?;
+        // Commits expect this block in the cache.
+        self.run(|tx| tx.read_stuffed::<StatfsChange>(own.statfs_change))?;
+        self.finish_open(superblock, &files, options)?;
+
+        self.start_glock_threads(dlm);
+        self.start_recovery_thread(dlm);
+        // A glock that was granted just before the previous daemon exited may be one that a failed node held.
+        dlm.wait_for_recovery()?;
+        self.check_size()?;
+        if must_follow {
+            self.spawn("gfs2-freeze", |fs| fs.follow_remote_freeze());
+        }
+        if dlm.has_kernel_peers() {
+            self.spawn("gfs2-recovery", Self::recover_in_background);
+        }
+        referenced.into_iter().for_each(|ino| self.unlinked.verify_later(ino));
+        Ok(completed)
+    }
+}
