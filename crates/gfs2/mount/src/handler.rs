@@ -27,6 +27,7 @@ use rustc_hash::FxHashSet;
 use supervisor::mount::Traffic;
 
 use crate::attributes::{CACHE_TIMEOUT, attr, decode_device};
+use crate::dentry_names::DentryNames;
 use crate::handover_table::HandoverTable;
 use crate::kernel_cache::can_expire_dentries;
 use crate::low_space::LowSpace;
@@ -49,6 +50,7 @@ pub struct Mounted {
 pub struct SharedState {
     pub dlm: Arc<LockDlm>,
     pub handover: Arc<HandoverTable>,
+    pub names: Arc<DentryNames>,
 }
 
 /// Answers the FUSE requests of one mount. The server's threads call `serve` concurrently.
@@ -218,6 +220,9 @@ impl Handler {
             }
             outcome => outcome,
         };
+        if let (Some(shared), Ok(answer)) = (&self.shared, &outcome) {
+            shared.names.observe(&request, answer);
+        }
         call.answer(outcome);
     }
 

@@ -6,17 +6,19 @@ use fuse::{Device, Notifier};
 use gfs2_fs::{CacheInvalidator, PAGES_THREAD};
 
 use crate::attributes::node_id;
+use crate::dentry_names::{Dentry, DentryNames};
 
 /// Sends the FUSE notifications that drop cached attributes, dentries and pages before a glock is released.
 pub struct KernelCache {
     notifier: Notifier<Arc<Device>>,
     root: u64,
+    names: Arc<DentryNames>,
     can_expire_dentries: bool,
 }
 
 impl KernelCache {
-    pub fn new(notifier: Notifier<Arc<Device>>, root: u64) -> Self {
-        Self { can_expire_dentries: can_expire_dentries(&notifier), notifier, root }
+    pub fn new(notifier: Notifier<Arc<Device>>, root: u64, names: Arc<DentryNames>) -> Self {
+        Self { can_expire_dentries: can_expire_dentries(&notifier), notifier, root, names }
     }
 }
 
@@ -47,7 +49,14 @@ impl CacheInvalidator for KernelCache {
 
     fn evict_inode(&self, ino: u64) {
         let (notifier, node) = (self.notifier.clone(), node_id(ino, self.root));
-        // Pruning may wait for the writeback of mapped pages, so it gets its own thread.
-        spawn_notification(move || drop(notifier.prune(&[node])));
+        let names: Vec<Dentry> = self.names.of(node);
+        // These wait for the directory's lock and for the writeback of mapped pages, so they get their own thread.
+        spawn_notification(move || {
+            for (dir, name) in names {
+                let _ = notifier.invalidate_entry(dir, &name);
+            }
+            // A restarted worker does not know the names that its predecessor has reported.
+            let _ = notifier.prune(&[node]);
+        });
     }
 }

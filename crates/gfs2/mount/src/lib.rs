@@ -9,6 +9,7 @@
 mod admin;
 mod attributes;
 mod caller;
+mod dentry_names;
 mod dlm;
 mod handler;
 mod handover_table;

@@ -199,8 +199,12 @@ fn serve(request: &MountRequest, caller: &str) -> Result<(), WorkerError> {
         }
         None => {
             let server: Server = mount(&request, caller, mounted.fs.statfs()?.block_bytes, shared.is_some())?;
-            if shared.is_some() {
-                mounted.fs.set_invalidator(KernelCache::new(server.notifier(), mounted.fs.root()?));
+            if let Some(state) = &mounted.shared {
+                mounted.fs.set_invalidator(KernelCache::new(
+                    server.notifier(),
+                    mounted.fs.root()?,
+                    Arc::clone(&state.names),
+                ));
             }
             server
         }

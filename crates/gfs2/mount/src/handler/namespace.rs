@@ -8,6 +8,7 @@ use fuse::{Answer, Directory, Entry, Errno, Request};
 use gfs2_fs::{Attributes, Error, FileType, NewInode, RenameMode};
 
 use super::{Handler, Outcome, errno_of};
+use crate::attributes::node_id;
 
 /// Number of directory entries fetched per batch: more than fit, with attributes, into a one-page READDIRPLUS
 /// reply.
@@ -118,6 +119,9 @@ impl Handler {
                     return Ok(Answer::Bytes(out.into_bytes()));
                 }
                 inode.iter().for_each(|inode| self.fs.inc_lookup_count(inode.ino));
+                if let Some(shared) = &self.shared {
+                    shared.names.add_lookup(node_id(dir, self.root), entry.name, known.nodeid);
+                }
             }
             if self.is_shared {
                 // Another batch would release the glocks that protect the entries already in the reply.

@@ -15,6 +15,7 @@ use supervisor::mount::{WAITING_PREFIX, notify_helper};
 use supervisor::{HandoverRecord, Supervisor};
 
 use super::error::{WorkerError, supervisor_failed, system};
+use crate::dentry_names::DentryNames;
 use crate::dlm::{self, DlmSocket};
 use crate::handler::{Mounted, SharedState};
 use crate::handover_table::HandoverTable;
@@ -57,7 +58,7 @@ pub(super) fn open(
     Ok(Mounted {
         fs,
         completed: Default::default(),
-        shared: Some(SharedState { dlm, handover }),
+        shared: Some(SharedState { dlm, handover, names: Arc::default() }),
         is_restartable,
     })
 }
@@ -102,7 +103,8 @@ pub(super) fn resume(
         redo,
         mappings: handover.entries().into_iter().filter_map(mapped_inode).collect(),
     };
-    let kernel = |root: u64| KernelCache::new(server.notifier(), root);
+    let names: Arc<DentryNames> = Arc::default();
+    let kernel = |root: u64| KernelCache::new(server.notifier(), root, Arc::clone(&names));
     let (fs, completed) = FileSystem::resume_shared(device, options, Arc::clone(&dlm), inheritance, kernel)?;
-    Ok(Mounted { fs, completed, shared: Some(SharedState { dlm, handover }), is_restartable: true })
+    Ok(Mounted { fs, completed, shared: Some(SharedState { dlm, handover, names }), is_restartable: true })
 }
