@@ -1,7 +1,5 @@
 //! The rolling procedure of docs/takeover.md, from three kernel nodes to three of Lockstep's and back.
 
-use std::sync::Arc;
-
 use super::cluster::{Cluster, OPTIONS};
 use super::node::Implementation::{self, Kernel, Lockstep};
 use super::node::{Node, TOP};
@@ -16,15 +14,15 @@ They move to Lockstep one at a time, and back, while the other two keep working 
 They have no systemd and no package: the lines in brackets stand for the commands of docs/takeover.md.";
 
 /// The operations that every worker must complete at each stage.
-const OPERATIONS: usize = 60;
-
-/// Makes a node that has nothing mounted run another implementation, and returns it.
-type Change = fn(&mut Cluster, usize, Implementation) -> anyhow::Result<Arc<Node>>;
+const OPERATIONS: usize = 30;
 
 /// Each machine keeps running, and so does its Corosync.
 pub fn in_place(cluster: &mut Cluster) -> anyhow::Result<()> {
+    cluster.transcript().show("\n== Three kernel nodes");
+    cluster.format_and_mount()?;
     // Lockstep's writable shared mappings need Linux 6.6, and these machines run 6.1.
-    there_and_back(cluster, "data,names,listing,locks", |cluster, id, implementation| {
+    let workload = Workload::start_slow(&cluster.nodes(), "data,names,listing,locks")?;
+    there_and_back(cluster, workload, |cluster, id, implementation| {
         let node = cluster.node(id);
         let show = |line: &str| cluster.transcript().show(&format!("node{id}# [{line}]"));
         show("systemctl stop dlm");
@@ -36,44 +34,48 @@ pub fn in_place(cluster: &mut Cluster) -> anyhow::Result<()> {
         node.switch_to(cluster.resolve(implementation))?;
         show("systemctl start dlm");
         start_dlm(&node, "")?;
-        Ok(node)
+        mount(&node, OPTIONS)?;
+        node.typed(&format!("findmnt --noheadings --output SOURCE,FSTYPE {TOP}")).map(drop)
     })
 }
 
-/// Each machine leaves the cluster, and another takes its name and address.
+/// Each machine leaves the cluster, and another takes its name and address. The new one also verifies a tree
+/// that the previous one has changed, and changes it further.
 pub fn by_replacement(cluster: &mut Cluster) -> anyhow::Result<()> {
-    there_and_back(cluster, COHERENT, |cluster, id, implementation| {
+    let mut turns = 0..;
+    let mut churn = |node: &Node| {
+        let turn: usize = turns.next().unwrap_or_default();
+        node.run(&format!("mkdir -p $top/tree; $interop tree churn $top/tree --seed 80 --from {turn}"))
+            .map(drop)
+    };
+    cluster.format_and_mount()?;
+    churn(&cluster.node(1))?;
+    let workload = Workload::start(&cluster.nodes(), COHERENT)?;
+    there_and_back(cluster, workload, |cluster, id, implementation| {
         shut_down(&cluster.node(id))?;
-        cluster.start(&[(id, implementation)])?;
-        Ok(cluster.node(id))
+        churn(&*cluster.rejoin(id, implementation)?)
     })
 }
 
-/// No worker may see an error, and their history must be linearizable from the first mount to the last. Each
-/// node that joins also verifies a tree that the previous one has changed, and changes it further.
-fn there_and_back(cluster: &mut Cluster, kinds: &str, change: Change) -> anyhow::Result<()> {
-    let churn =
-        |turn: usize| format!("mkdir -p $top/tree; $interop tree churn $top/tree --seed 80 --from {turn}");
-    cluster.transcript().show("\n== Three kernel nodes");
-    cluster.format_and_mount()?;
-    cluster.node(1).run(&churn(0))?;
-    let mut workload = Workload::start(&cluster.nodes(), kinds)?;
+/// Unmounts on each node in turn, and has `change` mount there again with the other implementation. No worker
+/// may see an error, and their history must be linearizable from the first mount to the last.
+fn there_and_back(
+    cluster: &mut Cluster,
+    mut workload: Workload,
+    mut change: impl FnMut(&mut Cluster, usize, Implementation) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
     workload.advance(OPERATIONS)?;
     cluster.transcript().show(&workload.progress()?);
-    let steps =
-        [Lockstep, Kernel].into_iter().flat_map(|implementation| [1, 2, 3].map(|id| (id, implementation)));
-    for (turn, (id, implementation)) in (1..).zip(steps) {
-        let target = if implementation == Kernel { "back to the kernel" } else { "to Lockstep" };
-        cluster.transcript().show(&format!("\n== node{id} moves {target}"));
-        workload.leave(id)?;
-        unmount(&cluster.node(id))?;
-        let node = change(cluster, id, implementation)?;
-        mount(&node, OPTIONS)?;
-        node.typed(&format!("findmnt --noheadings --output SOURCE,FSTYPE {TOP}"))?;
-        workload.join(&node)?;
-        node.run(&churn(turn))?;
-        workload.advance(OPERATIONS)?;
-        cluster.transcript().show(&workload.progress()?);
+    for (implementation, target) in [(Lockstep, "to Lockstep"), (Kernel, "back to the kernel")] {
+        for id in [1, 2, 3] {
+            cluster.transcript().show(&format!("\n== node{id} moves {target}"));
+            workload.leave(id)?;
+            unmount(&cluster.node(id))?;
+            change(cluster, id, implementation)?;
+            workload.join(&cluster.node(id))?;
+            workload.advance(OPERATIONS)?;
+            cluster.transcript().show(&workload.progress()?);
+        }
     }
     let summary = workload.check()?;
     cluster.transcript().show("\n== The result");

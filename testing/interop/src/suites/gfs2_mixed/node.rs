@@ -61,7 +61,8 @@ const LOCKSTEP_STATE: &str = r#"for what in status 'ls -n' "plocks $name" "lockd
     echo "== dlm_tool $what"; timeout 5 lockstep dlm_tool $what
 done
 echo '== lockstep status'; timeout 5 lockstep status
-if command -v gdb; then
+# gdb would take minutes in User Mode Linux, which has the mailbox.
+if [ ! -d /mailbox ] && command -v gdb; then
     for pid in $(ps -eo pid=); do
         [ /proc/$pid/exe -ef $(command -v lockstep) ] && timeout 15 gdb -batch -p $pid -ex 'thread apply all backtrace 25'
     done

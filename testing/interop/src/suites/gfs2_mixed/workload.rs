@@ -59,31 +59,38 @@ impl Worker {
 /// Workers on one set of shared files. A worker's number is its index.
 pub struct Workload {
     options: String,
+    /// The pace of the workers on kernel nodes and on Lockstep's, as options of `work`.
+    paces: [&'static str; 2],
     workers: Vec<Worker>,
 }
 
 impl Workload {
     /// Creates the files, and starts two threads on each node. `kinds` is the argument of `work --kinds`.
     pub fn start(nodes: &[Arc<Node>], kinds: &str) -> anyhow::Result<Self> {
-        Self::with_options(nodes, format!("--kinds {kinds}"))
+        Self::with_options(nodes, format!("--kinds {kinds}"), ["", LOCKSTEP_PACE])
+    }
+
+    /// Starts workers that a development build of Lockstep can keep up with inside User Mode Linux.
+    pub fn start_slow(nodes: &[Arc<Node>], kinds: &str) -> anyhow::Result<Self> {
+        Self::with_options(nodes, format!("--kinds {kinds} --threads 1"), ["--pause-us 200000"; 2])
     }
 
     /// Starts workers that sync each change. Each has one thread: a second could read a change that is not
     /// synced yet, and that a power cut may undo.
     pub fn start_stable(nodes: &[Arc<Node>]) -> anyhow::Result<Self> {
-        Self::with_options(nodes, format!("--kinds {COHERENT} --stable --threads 1"))
+        Self::with_options(nodes, format!("--kinds {COHERENT} --stable --threads 1"), ["", LOCKSTEP_PACE])
     }
 
-    fn with_options(nodes: &[Arc<Node>], options: String) -> anyhow::Result<Self> {
+    fn with_options(nodes: &[Arc<Node>], options: String, paces: [&'static str; 2]) -> anyhow::Result<Self> {
         nodes[0].run("$interop prepare $top/work")?;
-        let mut workload = Self { options, workers: Vec::new() };
+        let mut workload = Self { options, paces, workers: Vec::new() };
         nodes.iter().try_for_each(|node| workload.join(node))?;
         Ok(workload)
     }
 
     /// Starts another worker, on `node`.
     pub fn join(&mut self, node: &Arc<Node>) -> anyhow::Result<()> {
-        let pace = if node.is_kernel() { "" } else { LOCKSTEP_PACE };
+        let pace = self.paces[usize::from(!node.is_kernel())];
         let script = format!(
             "exec $interop work $top/work --worker {} --ms {WORK_MS_MAX} --until $job.stop --counter-khz {} {} {pace}",
             self.workers.len(),
