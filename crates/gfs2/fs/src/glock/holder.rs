@@ -62,13 +62,16 @@ impl<'a> GlockHolders<'a> {
 ///
 /// The kernel's GFS2 locks a directory before its entries, whatever their addresses, so a kernel node may hold
 /// the next glock and wait for one of these. They are therefore dropped after a timeout, and acquired again
-/// later. The timeout doubles each time, so that an operation also completes if all handovers are slow.
+/// later. The timeout doubles each time, so that an operation also completes if all handovers are slow. It
+/// stays short while the operation itself is out of lock order, or two such nodes would swap glocks forever.
 struct Acquisition<'a> {
     holders: GlockHolders<'a>,
     /// `None` if all nodes acquire glocks in the same order.
     timeout: Option<Duration>,
     /// When the wait for the current glock began.
     since: Instant,
+    /// The current glock precedes one that the operation holds.
+    is_out_of_order: bool,
     /// The thread recovers journals, and may use glocks that are blocked for all others (`LM_FLAG_NOEXP`).
     ignores_block: bool,
 }
@@ -76,19 +79,28 @@ struct Acquisition<'a> {
 impl<'a> Acquisition<'a> {
     fn new(fs: &'a FileSystem, dlm: &LockDlm) -> Self {
         let timeout: Option<Duration> = dlm.has_kernel_peers().then_some(FIRST_HOLD_AND_WAIT);
-        Self { holders: GlockHolders::empty(fs), timeout, since: Instant::now(), ignores_block: false }
+        Self {
+            holders: GlockHolders::empty(fs),
+            timeout,
+            since: Instant::now(),
+            is_out_of_order: false,
+            ignores_block: false,
+        }
     }
 
     /// How much longer the thread may wait before it must call `back_off`.
     fn time_left(&self) -> Option<Duration> {
         let timeout: Duration = self.timeout.filter(|_| !self.holders.names.is_empty())?;
+        let timeout: Duration = if self.is_out_of_order { FIRST_HOLD_AND_WAIT } else { timeout };
         Some(timeout.saturating_sub(self.since.elapsed()))
     }
 
     fn back_off(&mut self) {
         if self.time_left().is_some() {
             self.holders = GlockHolders::empty(self.holders.fs);
-            self.timeout = self.timeout.map(|timeout| timeout.saturating_mul(2));
+            if !self.is_out_of_order {
+                self.timeout = self.timeout.map(|timeout| timeout.saturating_mul(2));
+            }
         }
     }
 }
@@ -167,6 +179,7 @@ impl FileSystem {
                 }
                 let held: usize = acquisition.holders.names.len();
                 acquisition.since = Instant::now();
+                acquisition.is_out_of_order = kept > Some(*name);
                 let is_held: bool = self.acquire(dlm, *name, *mode, &mut acquisition)?;
                 let has_backed_off: bool = acquisition.holders.names.len() < held;
                 if is_held {
