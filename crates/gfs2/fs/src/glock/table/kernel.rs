@@ -108,11 +108,13 @@ impl GlockTable {
     /// Ends one round of page invalidation. If no pages were read meanwhile, closes the glock to new holders and
     /// returns true. Returns false if another round is needed, and `None` if the glock is gone.
     pub(in crate::glock) fn finish_page_invalidation(&mut self, name: LockName) -> Option<bool> {
+        // The request is gone if the last mapping was closed meanwhile, and the glock demoted to shared.
+        let is_requested: bool = self.demote_requests.contains_key(&name);
         let glock: &mut Glock = self.glocks.get_mut(&name)?;
         let is_done: bool =
             !matches!(glock.page_cache, PageCacheState::Invalidating { has_new_pages: true, .. });
         if is_done {
-            (glock.page_cache, glock.is_demote_pending) = (PageCacheState::Empty, true);
+            (glock.page_cache, glock.is_demote_pending) = (PageCacheState::Empty, is_requested);
         } else {
             glock.page_cache = PageCacheState::Invalidating { has_new_pages: false, is_retry: true };
         }
