@@ -127,7 +127,8 @@ impl FileSystem {
     /// Checks that the file system fits on the device, and brings the statfs counters up to date.
     pub(super) fn check_size(&self) -> Result<(), OpenError> {
         let needs: u64 = self.run(|tx| Ok(tx.core.rgrps.end()))?;
-        let has: u64 = self.device.size_bytes() >> self.geometry.block.shift();
+        // Another node may have grown the file system since the device was opened.
+        let has: u64 = self.device.measure().map_err(Error::from)? >> self.geometry.block.shift();
         if needs > has { Err(OpenError::TooShort { has, needs }) } else { Ok(self.sync_statfs()?) }
     }
 }
