@@ -113,6 +113,9 @@ impl FileSystem {
             return Err(Error::Refused(Errno::ROFS));
         }
         core.gate.lift(Closure::ReadOnly);
+        drop(core);
+        // This node may have been the last to close an unlinked file, and could not delete it.
+        self.rescan_for_unlinked();
         Ok(())
     }
 
