@@ -122,7 +122,7 @@ impl FileSystem {
     fn fill(&self, file: u64, mib: u32, content: impl Fn(&mut [u8], u64, u64)) -> Result<(), Error> {
         let (block, bytes) = (self.geometry.block, u64::from(mib) << 20);
         self.allocate(file, 0..bytes, false)?;
-        let (_, extents) = self.run(|tx| tx.extents(file))?;
+        let (_, extents) = self.extents(file)?;
         let missing = Error::Refused(Errno::IO);
         let addresses =
             extents.iter().flat_map(|extent| extent.physical.map(|addr| addr..addr + extent.blocks));

@@ -1,10 +1,11 @@
 //! Locates and reads the system files below the master directory.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use gfs2_format::Malformed;
-use gfs2_format::dinode::{DINODE_BYTES, Dinode};
+use gfs2_format::dinode::DINODE_BYTES;
 use gfs2_format::quota::StatfsChange;
 use zerocopy::FromBytes;
 
@@ -20,6 +21,12 @@ use crate::transaction::state::SystemInodes;
 /// How often to read the journal index, which another node may be changing, before giving up.
 const JINDEX_READ_TRIES: u32 = 100;
 const JINDEX_RETRY_DELAY: Duration = Duration::from_millis(20);
+
+/// Number of indirect blocks that one attempt maps. Those of a whole journal may not fit into the cache.
+const MAP_BATCH_BLOCKS: u64 = 128;
+
+/// No valid journal or `quota_change` file is larger. This bounds the work for a corrupt size.
+const SYSTEM_FILE_BYTES_MAX: u64 = 1 << 30;
 
 /// The system files that belong to one journal ID.
 #[derive(Clone, Debug)]
@@ -54,17 +61,23 @@ impl Transaction<'_> {
         Ok(self.find_entry(dir, name.as_bytes())?.ok_or_else(missing)?.inum.addr.get())
     }
 
-    /// Returns the size of a file in bytes, and the extents and holes of all its whole blocks.
-    pub fn extents(&mut self, ino: u64) -> Attempt<(u64, Vec<Extent>)> {
-        let block = self.dinode(ino)?;
-        let size = Dinode::from_block(&block).at(ino)?.size.get();
-        let (blocks, mut at, mut extents) = (size >> self.core.geometry.block.shift(), 0, Vec::new());
-        while at < blocks {
-            let extent = self.map(ino, at, blocks - at)?;
+    /// Returns the extents and holes in a range of a file's blocks. Fetches the indirect blocks in one batch.
+    fn map_range(&mut self, ino: u64, blocks: Range<u64>) -> Attempt<Vec<Extent>> {
+        let mut missing: Vec<u64> = Vec::new();
+        for logical in blocks.clone().step_by(self.core.geometry.indirect_pointers) {
+            match self.map(ino, logical, 1) {
+                Err(Abort::MissingBlocks(more)) => missing.extend(more),
+                mapped => drop(mapped?),
+            }
+        }
+        self.require_blocks(&missing)?;
+        let (mut at, mut extents): (u64, Vec<Extent>) = (blocks.start, Vec::new());
+        while at < blocks.end {
+            let extent: Extent = self.map(ino, at, blocks.end - at)?;
             at += extent.blocks;
             extents.push(extent);
         }
-        Ok((size, extents))
+        Ok(extents)
     }
 
     /// Reads the record at the start of a stuffed system file.
@@ -76,6 +89,19 @@ impl Transaction<'_> {
 }
 
 impl FileSystem {
+    /// Returns the size of a system file in bytes, and the extents and holes of all its whole blocks.
+    pub(crate) fn extents(&self, ino: u64) -> Result<(u64, Vec<Extent>), Error> {
+        let size: u64 = self.attributes(ino)?.size;
+        let blocks: u64 = size >> self.geometry.block.shift();
+        let step: u64 = MAP_BATCH_BLOCKS * self.geometry.indirect_pointers as u64;
+        let (mut at, mut extents): (u64, Vec<Extent>) = (0, Vec::new());
+        while at < blocks.min(SYSTEM_FILE_BYTES_MAX >> self.geometry.block.shift()) {
+            extents.extend(self.run(|tx| tx.map_range(ino, at..blocks.min(at + step)))?);
+            at += step;
+        }
+        Ok((size, extents))
+    }
+
     /// Locates the system files, bypassing the cache. Takes no glocks, because their holders may be waiting for a
     /// recovery that needs the result. Retries on a shared mount, where another node may be adding a journal;
     /// journals in use are always on disk.
@@ -100,7 +126,7 @@ impl FileSystem {
         for jid in 0_u32.. {
             let name = format!("journal{jid}");
             let Some(entry) = names.iter().find(|entry| entry.name == name.as_bytes()) else { break };
-            let (bytes, extents) = self.run(|tx| tx.extents(entry.ino))?;
+            let (bytes, extents) = self.extents(entry.ino)?;
             let journal = Journal::new(jid, entry.ino, bytes, self.geometry.block, &extents)?;
             let files = self.run(|tx| {
                 let mut find = |name: &str| tx.find_entry(per_node, format!("{name}{jid}").as_bytes());

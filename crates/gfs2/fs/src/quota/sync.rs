@@ -47,7 +47,7 @@ impl FileSystem {
     /// Indexes this node's `quota_change` file, including changes that the journal's previous user left
     /// unsynced.
     fn read_quota_changes(&self, file: u64) -> Result<(), Error> {
-        let (_, extents) = self.run(|tx| tx.extents(file))?;
+        let (_, extents) = self.extents(file)?;
         let places =
             extents.iter().filter_map(|extent| Some(extent.physical?..extent.physical? + extent.blocks));
         let blocks: Vec<u64> = places.flatten().collect();
