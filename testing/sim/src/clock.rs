@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use drbd_engine::Instant;
+use units::Instant;
 
 /// The rate, in thousandths, of a clock without drift.
 const EVEN: u64 = 1000;
@@ -19,6 +19,11 @@ impl Clock {
     /// Creates a clock that runs at `permille` thousandths of the speed of simulated time.
     pub fn new(world: Rc<Cell<u64>>, permille: u64) -> Self {
         Self { world, permille }
+    }
+
+    /// The clock's speed in thousandths of that of simulated time.
+    pub fn permille(&self) -> u64 {
+        self.permille
     }
 
     /// Returns the time as this simulated node sees it, including its clock's drift.

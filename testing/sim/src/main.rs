@@ -2,7 +2,7 @@
 
 mod campaign;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Parser;
@@ -30,6 +30,9 @@ struct Arguments {
     /// Runs only this seed and prints a trace of it.
     #[arg(long)]
     seed: Option<u64>,
+    /// Writes the disk to this file at the end of the run, for fsck.gfs2 (only with gfs2 and --seed).
+    #[arg(long, value_name = "FILE", requires = "seed")]
+    save_disk: Option<PathBuf>,
 }
 
 /// The available simulations.
@@ -73,7 +76,7 @@ fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let engine = arguments.engine;
     if let Some(seed) = arguments.seed {
-        return replay(engine, seed);
+        return replay(engine, seed, arguments.save_disk.as_deref());
     }
     // A panic's message is printed together with its seed instead.
     std::panic::set_hook(Box::new(|_| {}));
@@ -88,8 +91,15 @@ fn main() -> ExitCode {
 }
 
 /// Runs one seed with tracing, and prints the result.
-fn replay(engine: Engine, seed: u64) -> ExitCode {
-    let outcome = engine.run(seed, true);
+fn replay(engine: Engine, seed: u64, disk: Option<&Path>) -> ExitCode {
+    let outcome: Result<sim::Outcome, String> = match (engine, disk) {
+        (_, None) => Ok(engine.run(seed, true)),
+        (Engine::Gfs2, Some(path)) => {
+            sim::gfs2::run_and_save_disk(seed, true, path).map_err(|why| format!("{}: {why}", path.display()))
+        }
+        (_, Some(_)) => Err(format!("--save-disk works only with gfs2, not with {}", engine.name())),
+    };
+    let Ok(outcome) = outcome.inspect_err(|why| eprintln!("sim: {why}")) else { return ExitCode::FAILURE };
     println!("{} events, {} requests", outcome.events, outcome.requests);
     if let Some(fault) = &outcome.fault {
         println!("FAIL seed {seed}: {fault}");

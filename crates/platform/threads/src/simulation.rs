@@ -99,23 +99,21 @@ impl Scheduler {
         }
     }
 
-    /// Lists what each task waits for, and where. With `frames`, adds the functions on its stack whose names
-    /// contain that text.
-    pub fn describe(&self, frames: Option<&str>) -> String {
+    /// Lists what each task waits for, and where. With `directory`, adds the frames of its stack whose source files
+    /// have that text in their paths, which needs debug information.
+    pub fn describe(&self, directory: Option<&str>) -> String {
         let mut text: String = String::new();
         for id in state::with(|state| state.tasks()) {
             text += &state::with(|state| state.describe(id));
             text.push('\n');
-            if let Some(wanted) = frames
-                && let Step::Backtrace(backtrace) = task::resume(id, Resume::Report)
-            {
-                let lines: Vec<&str> = backtrace.lines().map(str::trim).collect();
-                for pair in lines.windows(2) {
-                    let Some((_, function)) = pair[0].split_once(": ") else { continue };
-                    if function.contains(wanted) {
-                        let place: &str = if pair[1].starts_with("at ") { pair[1] } else { "" };
-                        writeln!(text, "    {function} {place}").expect("a string accepts any text");
-                    }
+            let Some(directory) = directory else { continue };
+            let Step::Backtrace(backtrace) = task::resume(id, Resume::Report) else { continue };
+            let lines: Vec<&str> = backtrace.lines().map(str::trim).collect();
+            for pair in lines.windows(2) {
+                let function: Option<&str> = pair[0].split_once(": ").map(|(_, function)| function);
+                if let (Some(function), Some((_, place))) = (function, pair[1].split_once(directory)) {
+                    let name: &str = function.split_once('<').map_or(function, |(name, _)| name);
+                    writeln!(text, "    {place} {name}").expect("a string accepts any text");
                 }
             }
         }

@@ -107,9 +107,9 @@ fn a_kill_frees_a_task_whose_destructor_needs_the_mutex_of_another() {
         threads::sleep(Duration::MAX);
     });
     run_until(&scheduler, SECOND).unwrap();
-    let report = scheduler.describe(Some("a_kill_frees"));
+    let report = scheduler.describe(Some("tests/"));
     assert!(report.starts_with("doomed/main sleeps at crates/platform/threads/tests/threads.rs"), "{report}");
-    assert!(report.contains("doomed/holder waits for a notification at") && report.contains("a_kill_frees"));
+    assert!(report.contains("doomed/holder waits for a notification at"));
     scheduler.kill(process);
     assert_eq!((Rc::strong_count(&mutex), scheduler.next_due()), (1, None));
     assert!(!std::thread::panicking());

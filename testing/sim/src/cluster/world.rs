@@ -175,18 +175,30 @@ impl<L: Workload> World<L> {
     /// Processes events for `ns` nanoseconds of simulation time, or until an invariant is violated.
     pub fn run_for(&mut self, ns: u64) {
         let end = self.now.get() + ns;
-        while self.fault.is_none()
-            && let Some(time) = self.queue.next_time().filter(|time| *time <= end)
-            && let Some((_, what)) = self.queue.take()
-        {
-            self.now.set(time);
-            self.events += 1;
-            self.trace_hash = self.trace_hash.rotate_left(5) ^ time;
-            self.handle(what);
+        while self.fault.is_none() && self.next_event_time().is_some_and(|time| time <= end) {
+            self.run_next_event();
         }
         if self.fault.is_none() {
             self.now.set(end);
         }
+    }
+
+    pub fn next_event_time(&self) -> Option<u64> {
+        self.queue.next_time()
+    }
+
+    pub fn run_next_event(&mut self) {
+        if let Some((time, what)) = self.queue.take() {
+            self.advance_to(time);
+            self.handle(what);
+        }
+    }
+
+    /// Sets the simulation time for an event, which need not be one of the queue's.
+    pub fn advance_to(&mut self, time: u64) {
+        self.now.set(time);
+        self.events += 1;
+        self.trace_hash = self.trace_hash.rotate_left(5) ^ time;
     }
 
     fn handle(&mut self, what: WorldEvent<L::Event>) {

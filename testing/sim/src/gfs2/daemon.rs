@@ -55,10 +55,10 @@ pub struct Daemon {
 }
 
 impl Daemon {
-    pub fn new(me: NodeId, incarnation: u64) -> Self {
+    pub fn new(manager: Manager, incarnation: u64) -> Self {
         Self {
             incarnation,
-            manager: Manager::new(me),
+            manager,
             dlm_incarnation: incarnation,
             incarnations: BTreeMap::new(),
             reports: BTreeMap::new(),
@@ -111,13 +111,6 @@ impl World {
     fn lease_deadline(&self, at: usize) -> Instant {
         let is_evicted = self.workload.daemons[at].as_ref().is_some_and(|daemon| daemon.is_evicted);
         if is_evicted { Instant::default() } else { self.machines[at].write_lease.0.until }
-    }
-
-    fn send_to_client(&mut self, at: usize, client: ClientId, event: Option<ClientEvent>) {
-        self.schedule(
-            self.workload.socket_ns,
-            WorldEvent::Workload(Event::ToClient { at, mount: client, event }),
-        );
     }
 
     /// Passes a DLM client's request to the lock manager of the simulated node `at`. `None` means that the

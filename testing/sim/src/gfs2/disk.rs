@@ -1,142 +1,189 @@
-//! A model of the shared disk, with blocks and journals. It tracks the latest committed contents for the
-//! checks.
+//! The shared disk, with a volatile write cache for each node.
+//!
+//! Every node sees a write once it has completed. It becomes durable when its node flushes, or when another
+//! mount reads or writes the block. Until then, a power cut of its node may undo it, block by block.
 
-use std::collections::BTreeMap;
+use std::ops::Range;
 
-/// The contents of a simulated block. Every change writes a unique number, and 0 means never written.
-pub type Content = u64;
+use rustc_hash::FxHashMap;
 
-/// One transaction's change to a block of the simulated disk.
+use super::image::{Content, Image};
+use crate::rng::Rng;
+
+/// The origin of a request: a mount, by its number, and the node that it runs on.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct Change {
-    /// The contents of the simulated block that the writer saw before the change.
-    pub before: Content,
-    /// The contents of the simulated block after the change.
-    pub after: Content,
+pub struct Initiator {
+    pub node: usize,
+    pub mount: u64,
 }
 
-/// The changes of one transaction, by block number.
-pub type Transaction = BTreeMap<u64, Change>;
-
-/// The on-disk journal of one node.
-#[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub struct Journal {
-    /// The transactions to replay, in order, if the node dies.
-    pub transactions: Vec<Transaction>,
-    /// The journal's node has not unmounted cleanly.
-    pub is_dirty: bool,
+/// The change that a request makes at its offset.
+#[derive(Debug)]
+pub enum Change {
+    Write(Vec<u8>),
+    /// Zeroes this many bytes.
+    Discard(u64),
 }
 
-/// A request from a simulated mount to the shared disk.
-#[derive(Clone, Debug)]
-pub enum Io {
-    /// Reads the block with this number.
-    Read(u64),
-    /// Writes journaled contents to a block's home location.
-    Write(u64, Content),
-    /// Reads the journal with this number.
-    ReadJournal(u64),
-    /// Appends a transaction to a journal.
-    Commit(u64, Transaction),
-    /// Empties the journal with this number after a checkpoint. The flag tells whether the journal stays
-    /// dirty, that is, its node is still mounted.
-    ResetJournal(u64, bool),
+#[derive(Debug)]
+struct Request {
+    number: u64,
+    by: Initiator,
+    offset: u64,
+    change: Change,
 }
 
-/// The result of a read or write on the simulated shared disk.
-#[derive(Clone, Debug)]
-pub enum IoResult {
-    /// A write to the simulated disk has completed.
-    Written,
-    /// The contents of the block that was read.
-    Block(Content),
-    /// The result of reading a node's journal from the simulated shared disk.
-    Journal(Journal),
+/// The writes of one mount to one block that are not durable yet.
+#[derive(Debug)]
+struct Volatile {
+    by: Initiator,
+    /// For each write in order, the disk's `counter` at its completion, and the content that it replaced.
+    replaced: Vec<(u64, Content)>,
 }
 
-/// The simulated shared disk, with the blocks and journals that all nodes use.
 #[derive(Debug)]
 pub struct Disk {
-    blocks: Vec<Content>,
-    journals: Vec<Journal>,
-    /// The latest committed contents of each block, whether in a journal or at its home location. These must
-    /// never be lost.
-    latest: Vec<Content>,
+    /// What a read returns.
+    image: Image,
+    in_flight: Vec<Request>,
+    volatile: FxHashMap<u64, Volatile>,
+    /// Numbers submissions and completions.
+    counter: u64,
 }
 
-impl Io {
-    /// Whether the request changes the disk, and so needs a write lease.
-    pub fn writes(&self) -> bool {
-        !matches!(self, Self::Read(_) | Self::ReadJournal(_))
+impl Change {
+    pub fn length(&self) -> u64 {
+        match self {
+            Self::Write(bytes) => bytes.len() as u64,
+            Self::Discard(length) => *length,
+        }
     }
 }
 
 impl Disk {
-    /// Creates a simulated disk with zeroed blocks and clean journals.
-    pub fn new(blocks: usize, journals: usize) -> Self {
-        Self {
-            blocks: vec![0; blocks],
-            journals: vec![Journal::default(); journals],
-            latest: vec![0; blocks],
+    pub fn new(image: Image) -> Self {
+        Self { image, in_flight: Vec::new(), volatile: FxHashMap::default(), counter: 0 }
+    }
+
+    pub fn image(&self) -> &Image {
+        &self.image
+    }
+
+    /// Enlarges the disk, as the administrator of a storage array does.
+    pub fn extend(&mut self, bytes: u64) {
+        self.image.extend(bytes);
+    }
+
+    pub fn read(&mut self, by: Initiator, into: &mut [u8], offset: u64) {
+        for addr in self.image.blocks(offset, into.len() as u64) {
+            if self.volatile.get(&addr).is_some_and(|volatile| volatile.by != by) {
+                self.volatile.remove(&addr);
+            }
         }
+        self.image.read(into, offset);
     }
 
-    /// The number of blocks on the disk.
-    pub fn blocks(&self) -> u64 {
-        self.blocks.len() as u64
+    /// Starts a change, and returns its number for `complete`.
+    pub fn submit(&mut self, by: Initiator, offset: u64, change: Change) -> u64 {
+        self.counter += 1;
+        self.in_flight.push(Request { number: self.counter, by, offset, change });
+        self.counter
     }
 
-    /// The number of journals on the disk.
-    pub fn journals(&self) -> u64 {
-        self.journals.len() as u64
+    /// Applies a change, unless `complete_all` has done so. Returns whether it was still in flight.
+    pub fn complete(&mut self, number: u64) -> bool {
+        let index: Option<usize> = self.in_flight.iter().position(|request| request.number == number);
+        index.map(|index| self.in_flight.remove(index)).map(|request| self.apply(&request)).is_some()
     }
 
-    /// The latest committed contents of `block`, which any lock holder must see.
-    pub fn latest(&self, block: u64) -> Content {
-        self.latest[block as usize]
+    /// Applies all changes that a node has in flight. The disk does not stop when their threads do.
+    pub fn complete_all(&mut self, node: usize) {
+        let requests: Vec<Request> =
+            self.in_flight.extract_if(.., |request| request.by.node == node).collect();
+        requests.iter().for_each(|request| self.apply(request));
     }
 
-    /// Performs a read or write.
-    ///
-    /// # Errors
-    /// If a commit overwrites contents that its writer has not seen (a lost update).
-    pub fn perform(&mut self, io: &Io) -> Result<IoResult, String> {
-        match io {
-            Io::Read(block) => return Ok(IoResult::Block(self.blocks[*block as usize])),
-            Io::ReadJournal(number) => return Ok(IoResult::Journal(self.journals[*number as usize].clone())),
-            Io::Write(block, content) => self.blocks[*block as usize] = *content,
-            Io::Commit(number, transaction) => {
-                for (block, change) in transaction {
-                    self.supersede(*block, *change)?;
+    fn apply(&mut self, request: &Request) {
+        self.counter += 1;
+        let (by, blocks): (Initiator, Range<u64>) =
+            (request.by, self.image.blocks(request.offset, request.change.length()));
+        for addr in blocks {
+            let before: Content = self.image.content(addr);
+            if matches!(request.change, Change::Discard(_)) {
+                if before.is_empty() {
+                    continue;
                 }
-                self.journals[*number as usize].transactions.push(transaction.clone());
+                self.image.set_content(addr, Content::default());
             }
-            Io::ResetJournal(number, is_dirty) => {
-                self.journals[*number as usize] = Journal { transactions: Vec::new(), is_dirty: *is_dirty };
+            let volatile: &mut Volatile =
+                self.volatile.entry(addr).or_insert(Volatile { by, replaced: Vec::new() });
+            if std::mem::replace(&mut volatile.by, by) != by {
+                volatile.replaced.clear();
             }
+            volatile.replaced.push((self.counter, before));
         }
-        Ok(IoResult::Written)
+        if let Change::Write(bytes) = &request.change {
+            self.image.write(bytes, request.offset);
+        }
     }
 
-    fn supersede(&mut self, block: u64, change: Change) -> Result<(), String> {
-        let latest = &mut self.latest[block as usize];
-        if *latest != change.before {
-            return Err(format!(
-                "block {block}: {:x} is written over {:x} by a node that saw {:x}",
-                change.after, latest, change.before
-            ));
-        }
-        *latest = change.after;
-        Ok(())
+    /// Returns a mark for `end_flush`: a flush covers only the writes that completed before it began.
+    pub fn begin_flush(&self) -> u64 {
+        self.counter
     }
 
-    /// Describes a block or journal that is wrong after all nodes have unmounted, if there is one.
-    pub fn inconsistency(&self) -> Option<String> {
-        let lost = (0..self.blocks.len()).find(|block| self.blocks[*block] != self.latest[*block]);
-        if let Some(block) = lost {
-            return Some(format!("block {block} has {:x}, not {:x}", self.blocks[block], self.latest[block]));
+    pub fn end_flush(&mut self, node: usize, mark: u64) {
+        self.volatile.retain(|_, volatile| {
+            volatile.replaced.retain(|(completed, _)| volatile.by.node != node || *completed > mark);
+            !volatile.replaced.is_empty()
+        });
+    }
+
+    /// Loses a random part of a node's volatile writes, and returns the addresses of the affected blocks.
+    pub fn cut_power(&mut self, node: usize, rng: &mut Rng) -> Vec<u64> {
+        self.complete_all(node);
+        let loss_percent: u64 = rng.pick(&[10, 50, 50, 100]);
+        let mut lost: Vec<(u64, Volatile)> =
+            self.volatile.extract_if(|_, volatile| volatile.by.node == node).collect();
+        lost.sort_by_key(|(addr, _)| *addr);
+        lost.retain(|_| rng.chance(loss_percent));
+        for (addr, volatile) in &mut lost {
+            let index: usize = rng.below(volatile.replaced.len() as u64) as usize;
+            self.image.set_content(*addr, volatile.replaced.swap_remove(index).1);
         }
-        let dirty = self.journals.iter().position(|journal| *journal != Journal::default());
-        dirty.map(|number| format!("journal {number} is not empty"))
+        lost.into_iter().map(|(addr, _)| addr).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    const ONE: Initiator = Initiator { node: 1, mount: 1 };
+    const TWO: Initiator = Initiator { node: 2, mount: 2 };
+
+    fn write(disk: &mut Disk, block: u64, value: u8) {
+        let number = disk.submit(ONE, block * 512, Change::Write(vec![value; 512]));
+        assert!(disk.complete(number));
+    }
+
+    #[test]
+    fn a_power_cut_loses_only_what_is_neither_flushed_nor_seen_by_others() {
+        let outcomes = (0..100).map(|seed| {
+            let mut disk = Disk::new(Image::new(512, 2048));
+            write(&mut disk, 0, 1);
+            let mark = disk.begin_flush();
+            write(&mut disk, 0, 2);
+            write(&mut disk, 1, 3);
+            write(&mut disk, 2, 4);
+            disk.end_flush(1, mark);
+            disk.end_flush(2, disk.begin_flush());
+            disk.read(TWO, &mut [0], 1024);
+            disk.cut_power(1, &mut Rng::new(seed, 0));
+            [0, 1, 2].map(|addr| disk.image().content(addr).first().copied().unwrap_or(0))
+        });
+        assert_eq!(outcomes.collect::<BTreeSet<_>>(), [[1, 0, 4], [1, 3, 4], [2, 0, 4], [2, 3, 4]].into());
     }
 }

@@ -1,8 +1,12 @@
 //! One seeded run: nodes mount the file system, suffer random faults, and must all unmount cleanly once the
 //! faults end.
 
-use super::World;
+use std::sync::Arc;
+
+use super::link::{Command, Link};
+use super::mount::LOCKSPACE;
 use super::stack::Event;
+use super::{World, audit};
 use crate::cluster::faults::{
     cut_one_link, cut_one_way, packet_loss, partition, pause, power_cut, power_cut_all, random_machine,
 };
@@ -13,7 +17,7 @@ use crate::world::{MS, S};
 /// A function that injects one fault into the simulated cluster.
 type Step = fn(&mut World);
 
-const STEPS: [Step; 15] = [
+const STEPS: [Step; 19] = [
     power_cut,
     power_cut,
     power_cut_all,
@@ -26,7 +30,11 @@ const STEPS: [Step; 15] = [
     packet_loss,
     kill_daemon,
     kill_mount,
+    kill_mount,
     unmount,
+    unmount,
+    remount,
+    remount,
     break_connections,
     break_connections,
 ];
@@ -36,20 +44,39 @@ const STEPS: [Step; 15] = [
 /// recovered one after another.
 const SETTLE_TOKENS: u64 = 60;
 
+/// The time that workers get for their last calls, in addition.
+const SETTLE_CALLS_NS: u64 = 120 * S;
+
+/// The pause that a mount makes between two resource groups when it scans for unlinked inodes.
+const SCAN_INTERVAL_NS: u64 = 100 * MS;
+
+/// The number of resource groups that a file system has at most, apart from those of the journals.
+const GROUPS_MAX: u64 = 10;
+
 /// Boots the simulated GFS2 cluster and injects random faults. Any invariant violation is left in
 /// `world.fault`.
 pub fn run(world: &mut World) {
+    world.trace(|| format!("{:?}", world.workload.site.plan));
     for at in 0..world.machines.len() {
         let delay = if world.rng.chance(70) { 0 } else { world.rng.within(0, 3 * S) };
         world.schedule(delay, WorldEvent::Boots { at });
     }
     let token = world.config.token.as_nanos() as u64;
-    world.run_for(3 * token);
+    if world.rng.chance(15) {
+        run_into_recovery(world, token);
+        inject(world);
+    }
+    world.run_until(3 * token, |_| false);
     for _ in 0..world.rng.within(1, 5) {
-        let step = world.rng.pick(&STEPS);
-        step(world);
+        begin_round(world);
+        run_events(world, token);
+        inject(world);
+        if world.rng.chance(35) {
+            run_into_recovery(world, token);
+            inject(world);
+        }
         let pause = world.rng.within(0, 3 * token);
-        world.run_for(pause);
+        world.run_until(pause, |_| false);
         if world.rng.chance(40) {
             world.trace(|| "the network is healed".into());
             world.network.heal();
@@ -60,6 +87,39 @@ pub fn run(world: &mut World) {
     }
 }
 
+fn inject(world: &mut World) {
+    if world.fault.is_none() {
+        let step = world.rng.pick(&STEPS);
+        step(world);
+        world.apply_pauses();
+    }
+}
+
+/// Makes the workers of all nodes start a few calls at once.
+fn begin_round(world: &mut World) {
+    world.workload.site.progress.with(|progress| progress.round += 1);
+    world.workload.links().for_each(|link| link.changed.notify_all());
+}
+
+/// Runs a random number of events. Unlike a random time, this usually ends while the nodes are busy.
+fn run_events(world: &mut World, token: u64) {
+    let bound: u64 = world.rng.pick(&[100, 600, 3000]);
+    let end: u64 = world.events + world.rng.below(bound);
+    world.run_until(token, |world| world.events >= end);
+}
+
+/// Runs until shortly after a mount was told to recover journals.
+fn run_into_recovery(world: &mut World, token: u64) {
+    let (recoveries, mounts): (u64, u64) = (world.workload.recoveries, world.workload.started_mounts);
+    let waits_for_mount: bool = world.rng.chance(30);
+    world.run_until(4 * token, |world| {
+        world.workload.recoveries > recoveries || waits_for_mount && world.workload.started_mounts > mounts
+    });
+    let bound: u64 = world.rng.pick(&[50, 400]);
+    let end: u64 = world.events + world.rng.below(bound);
+    world.run_until(token, |world| world.events >= end);
+}
+
 /// Kills a random machine's cluster daemon, and restarts it after a delay.
 fn kill_daemon(world: &mut World) {
     let at = random_machine(world);
@@ -68,20 +128,30 @@ fn kill_daemon(world: &mut World) {
     world.schedule(delay, WorldEvent::Boots { at });
 }
 
+fn random_node(world: &mut World) -> usize {
+    world.rng.within(1, world.machines.len() as u64) as usize
+}
+
 /// Kills a random node's mount without a clean unmount.
 fn kill_mount(world: &mut World) {
-    let at = random_machine(world);
-    if let Some(number) = world.workload.mounts[at].as_ref().map(|mount| mount.number) {
-        world.unmount(at, number);
-    }
+    let at: usize = random_node(world);
+    world.end_mount(at, false);
 }
 
 /// Unmounts a random node cleanly. It mounts again later.
 fn unmount(world: &mut World) {
-    let at = random_machine(world);
-    if let Some(number) = world.workload.mounts[at].as_ref().map(|mount| mount.number) {
-        world.trace(|| format!("{at} is to unmount"));
-        world.mount(at, number, |mount| mount.request_unmount());
+    give(world, Command::Unmount);
+}
+
+fn remount(world: &mut World) {
+    give(world, Command::Remount);
+}
+
+fn give(world: &mut World, command: Command) {
+    let at: usize = random_node(world);
+    if let Some(mount) = &world.workload.mounts[at] {
+        world.workload.site.trace(&mount.link, || format!("is told to {command:?}"));
+        mount.link.give(command);
     }
 }
 
@@ -93,52 +163,88 @@ fn break_connections(world: &mut World) {
     connections.into_iter().flatten().for_each(|connection| world.disconnect(&connection));
 }
 
-/// Ends all simulated faults, then checks that every node gets every lock and unmounts, leaving a consistent
+/// Ends all simulated faults, then checks that every node finishes its calls and unmounts, leaving a consistent
 /// disk.
 fn settle(world: &mut World, token: u64) {
     heal_all(world);
-    world.workload.is_finishing = true;
+    world.workload.site.progress.with(|progress| progress.is_finishing = true);
+    begin_round(world);
+    let deadline: u64 = world.time() + SETTLE_TOKENS * token * world.nodes().len() as u64 + SETTLE_CALLS_NS;
+    let mut finished: Result<bool, String> = Ok(false);
+    while finished == Ok(false) && world.fault.is_none() {
+        finished = finish(world, token, deadline);
+    }
+    if world.fault.is_some() {
+        return;
+    }
+    if let Err(why) = finished {
+        trace_state(world);
+        let tasks: String = world.workload.scheduler.describe(None);
+        world.fault = Some(format!("all faults have ended, but {why}:\n{tasks}"));
+    } else if let Err(damage) = audit::check(&world.workload.site) {
+        world.fault = Some(format!("the disk is wrong after the last unmount: {}", damage.0));
+    }
+}
+
+/// Lets all nodes mount, finish their calls and unmount. Returns false if a mount failed meanwhile, which a
+/// late effect of a fault or a slow witness disk can cause.
+fn finish(world: &mut World, token: u64, deadline: u64) -> Result<bool, String> {
+    world.workload.is_unmounting = false;
     for at in world.nodes() {
-        world.workload.has_finished[at] = false;
-        if let Some(number) = world.workload.mounts[at].as_ref().map(|mount| mount.number) {
-            world.mount(at, number, |mount| mount.request_unmount());
-        } else {
-            world.schedule(0, WorldEvent::Workload(Event::Mounts { at }));
-        }
+        world.schedule(0, WorldEvent::Workload(Event::Mounts { at }));
     }
-    for _ in 0..SETTLE_TOKENS * world.nodes().len() as u64 {
-        world.run_for(token);
-        if world.fault.is_some() || unsettled(world).is_none() {
-            break;
-        }
+    let nodes: usize = world.nodes().len();
+    // Silence for this long shows that the scans for unlinked inodes have ended.
+    let silence_ns: u64 = (nodes as u64 + GROUPS_MAX) * SCAN_INTERVAL_NS;
+    wait(world, token, deadline, "the nodes do not finish their calls", |world| {
+        let is_ready = |link: &&Link| link.is_idle() && link.is_healthy() && !link.has_command();
+        let is_silent: bool = world.time() > world.workload.site.progress().last_request_ns + silence_ns;
+        is_silent && world.workload.links().filter(is_ready).count() == nodes
+    })?;
+    let failed_mounts: u64 = world.workload.failed_mounts;
+    world.workload.is_unmounting = true;
+    for at in world.nodes() {
+        let link: Option<Arc<Link>> = world.workload.mounts[at].as_ref().map(|mount| Arc::clone(&mount.link));
+        link.into_iter().for_each(|link| link.give(Command::Unmount));
+        let stagger_ns: u64 = world.rng.pick(&[0, 0, MS, 50 * MS]);
+        world.run_until(stagger_ns, |_| false);
     }
-    if unsettled(world).is_some() {
-        world.nodes().for_each(|at| trace_state(world, at));
-    }
-    let why = unsettled(world).or_else(|| world.workload.disk.inconsistency());
-    world.fault = world.fault.take().or(why.map(|why| format!("all faults have ended, but {why}")));
+    wait(world, token, deadline, "the nodes do not finish unmounting", |world| {
+        world.workload.links().count() == 0
+    })?;
+    wait(world, token, deadline, "a lock manager still has state", |world| {
+        world.workload.daemons.iter().flatten().all(|daemon| daemon.manager.is_idle())
+    })?;
+    Ok(world.workload.failed_mounts == failed_mounts)
 }
 
-/// Describes a simulated node that has not unmounted or still has DLM state, if there is one.
-fn unsettled(world: &World) -> Option<String> {
-    let busy = world.nodes().find(|at| !world.workload.has_finished[*at]);
-    if let Some(at) = busy {
-        return Some(format!("{at} does not finish unmounting"));
+fn wait(
+    world: &mut World,
+    token: u64,
+    deadline: u64,
+    why: &str,
+    is_done: impl Fn(&World) -> bool,
+) -> Result<(), String> {
+    while world.fault.is_none() && !is_done(world) {
+        if world.time() > deadline {
+            return Err(why.to_owned());
+        }
+        world.run_until(token / 4, |_| false);
     }
-    let daemons = || world.nodes().filter_map(|at| Some((at, world.workload.daemons[at].as_ref()?)));
-    let left = daemons().find(|(_, daemon)| !daemon.manager.is_idle());
-    left.map(|(at, _)| format!("the lock manager of {at} still has state"))
+    Ok(())
 }
 
-/// Prints a node's mount and lock state to the trace, for diagnosing a hang.
-fn trace_state(world: &World, at: usize) {
-    let Some(daemon) = &world.workload.daemons[at] else { return };
-    world.trace(|| format!("{at}: {:?}", world.workload.mounts[at]));
-    world.trace(|| format!("{at}: {:?}", daemon.manager.status()));
-    for resource in daemon.manager.resources("gfs2").unwrap_or_default() {
-        let (name, master) = (String::from_utf8_lossy(&resource.name), resource.master);
-        world.trace(|| format!("{at}: {name}, master {master:?}: {:?}", resource.locks));
+/// Prints the tasks' stacks and the nodes' locks to the trace, for diagnosing a hang.
+fn trace_state(world: &World) {
+    world.trace(|| format!("the tasks:\n{}", world.workload.scheduler.describe(Some("crates/gfs2/fs/src/"))));
+    for at in world.nodes() {
+        let Some(daemon) = &world.workload.daemons[at] else { continue };
+        world.trace(|| format!("{at}: {:?}", daemon.manager.status()));
+        for resource in daemon.manager.resources(LOCKSPACE).unwrap_or_default() {
+            let (name, master) = (String::from_utf8_lossy(&resource.name), resource.master);
+            world.trace(|| format!("{at}: {name}, master {master:?}: {:?}", resource.locks));
+        }
+        let unacked: Vec<_> = daemon.manager.nodes_with_unacked().collect();
+        world.trace(|| format!("{at} waits for ACKs from {unacked:?}"));
     }
-    let unacked: Vec<_> = daemon.manager.nodes_with_unacked().collect();
-    world.trace(|| format!("{at} waits for ACKs from {unacked:?}"));
 }

@@ -3,20 +3,25 @@
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
 
-use cluster_engine::dlm::{ClientEvent, ClientRequest, LockspaceReport, LockspaceUpdate};
+use cluster_engine::dlm::{LockspaceReport, LockspaceUpdate, Manager};
 use cluster_format::dlm::Packet;
 use cluster_format::{NodeId, ViewId};
+use threads::simulation::Scheduler;
 
 use super::World;
 use super::connection::Connection;
 use super::daemon::Daemon;
-use super::disk::{Disk, Io, IoResult};
-use super::mount::{Mount, Out};
+use super::link::Link;
+use super::locks::LockWatch;
+use super::plan::Plan;
+use super::processes::{Mount, SOCKET_NS};
+use super::site::Site;
 use crate::cluster::load::Workload;
 use crate::cluster::world::WorldEvent;
 use crate::rng::Rng;
-use crate::world::{MS, S, US};
+use crate::world::{MS, S};
 
 /// A message between two daemons over a TCP connection.
 #[derive(Clone, Debug)]
@@ -49,16 +54,8 @@ pub enum Event {
     Timer { at: usize, incarnation: u64 },
     /// A simulated daemon that was evicted discards its locks.
     Abandons { at: usize, incarnation: u64 },
-    /// A mount's request reaches its lock manager. `None` stands for the mount's disconnect.
-    ClientRequest { at: usize, incarnation: u64, mount: u64, request: Option<ClientRequest> },
-    /// A lock manager's event reaches a mount. `None` means that the connection was closed.
-    ToClient { at: usize, mount: u64, event: Option<ClientEvent> },
-    /// The simulated shared disk performs a mount's request.
-    Io { at: usize, mount: u64, number: u64, io: Io },
-    /// The result of a request to the simulated disk reaches the mount that submitted it.
-    IoDone { at: usize, mount: u64, number: u64, found: IoResult },
-    /// A simulated mount's sleep ends.
-    Wakes { at: usize, mount: u64 },
+    /// A mount's next request, or the end of its requests, reaches its lock manager.
+    Readable(Arc<Link>),
     /// The simulated node on machine `at` mounts the file system.
     Mounts { at: usize },
 }
@@ -68,35 +65,48 @@ pub enum Event {
 pub struct Stack {
     pub daemons: Vec<Option<Daemon>>,
     pub mounts: Vec<Option<Mount>>,
-    pub disk: Disk,
-    /// The simulated latency between a GFS2 mount and the lock manager daemon on the same machine.
-    pub socket_ns: u64,
-    /// The id given to the most recently created simulated mount.
-    last_mount: u64,
-    /// The simulation run is finishing: a node that has unmounted cleanly does not mount again.
-    pub is_finishing: bool,
-    pub has_finished: Vec<bool>,
-    /// The number of file system operations completed so far.
-    pub operations_done: u64,
+    pub site: Arc<Site>,
+    pub scheduler: Scheduler,
+    pub locks: LockWatch,
+    pub started_mounts: u64,
+    /// The number of mounts that have ended without a clean unmount.
+    pub failed_mounts: u64,
+    /// How often a mount was told to recover journals.
+    pub recoveries: u64,
+    /// The run is about to end, so nodes do not mount again.
+    pub is_unmounting: bool,
     pub rng: Rng,
 }
 
 impl Stack {
     /// Creates the state of a GFS2 simulation with `machines` machines. The first machine is the quorum
     /// witness, and each of the others gets a journal.
-    pub fn new(machines: usize, mut rng: Rng) -> Self {
-        let blocks = rng.within(2, 6) as usize;
+    pub fn new(machines: usize, mut rng: Rng, is_tracing: bool) -> Self {
+        let site: Arc<Site> = Arc::new(Site::new(Plan::new(machines as u64 - 1, &mut rng), is_tracing));
         Self {
             daemons: (0..machines).map(|_| None).collect(),
             mounts: (0..machines).map(|_| None).collect(),
-            disk: Disk::new(blocks, machines - 1),
-            socket_ns: 20 * US,
-            last_mount: 0,
-            is_finishing: false,
-            has_finished: vec![false; machines],
-            operations_done: 0,
+            scheduler: Scheduler::new(rng.next(), site.plan.timing),
+            site,
+            locks: LockWatch::default(),
+            started_mounts: 0,
+            failed_mounts: 0,
+            recoveries: 0,
+            is_unmounting: false,
             rng,
         }
+    }
+
+    /// The links of the running mounts.
+    pub fn links(&self) -> impl Iterator<Item = &Link> {
+        self.mounts.iter().flatten().map(|mount| &*mount.link)
+    }
+}
+
+impl Drop for Stack {
+    /// The scheduler is about to kill the remaining processes.
+    fn drop(&mut self) {
+        self.links().for_each(Link::kill);
     }
 }
 
@@ -105,7 +115,9 @@ impl Workload for Stack {
 
     fn daemon_started(world: &mut World, at: usize) {
         let incarnation = world.machines[at].incarnation;
-        world.workload.daemons[at] = Some(Daemon::new(at as NodeId, incarnation));
+        let new =
+            if world.workload.site.plan.has_kernel_peers { Manager::with_kernel_peers } else { Manager::new };
+        world.workload.daemons[at] = Some(Daemon::new(new(at as NodeId), incarnation));
         world.schedule(0, WorldEvent::Workload(Event::Timer { at, incarnation }));
         world.schedule(0, WorldEvent::Workload(Event::Mounts { at }));
         world.handle_membership_change(at, false);
@@ -114,10 +126,12 @@ impl Workload for Stack {
     fn daemon_stopped(world: &mut World, at: usize, is_off: bool) {
         world.workload.daemons[at] = None;
         if is_off {
-            world.workload.mounts[at] = None;
+            world.end_mount(at, false);
+            let Stack { site, rng, .. } = &mut world.workload;
+            let lost: Vec<u64> = site.disk.with(|disk| disk.cut_power(at, rng));
+            world.trace(|| format!("{at} loses writes to the blocks {lost:?}"));
         } else if let Some(mount) = &world.workload.mounts[at] {
-            let number = mount.number;
-            world.schedule(0, WorldEvent::Workload(Event::ToClient { at, mount: number, event: None }));
+            mount.link.hang_up();
         }
     }
 
@@ -129,24 +143,19 @@ impl Workload for Stack {
 
     fn handle(world: &mut World, event: Event) {
         let at = match &event {
-            Event::Io { at, mount, number, io } => return world.io(*at, *mount, *number, io),
+            Event::Readable(link) => link.initiator.node,
             Event::Arrives { to, .. } => *to,
             Event::Disconnected { at, .. }
             | Event::Connect { at, .. }
             | Event::ConnectMember { at, .. }
             | Event::Timer { at, .. }
             | Event::Abandons { at, .. }
-            | Event::ClientRequest { at, .. }
-            | Event::ToClient { at, .. }
-            | Event::IoDone { at, .. }
-            | Event::Wakes { at, .. }
             | Event::Mounts { at } => *at,
         };
         if let Some(pause) = world.pause_left(at) {
             return world.schedule(pause, WorldEvent::Workload(event));
         }
         match event {
-            Event::Io { .. } => unreachable!("disk requests are handled above"),
             Event::Arrives { connection, message, .. } => world.arrive(at, connection, message),
             Event::Disconnected { connection, .. }
                 if connection
@@ -166,19 +175,7 @@ impl Workload for Stack {
                 world.run_timer(at, incarnation)
             }
             Event::Abandons { incarnation, .. } if world.workload.runs(at, incarnation) => world.abandon(at),
-            Event::ClientRequest { incarnation, mount, request, .. }
-                if world.workload.runs(at, incarnation) =>
-            {
-                world.handle_client_request(at, mount, request);
-            }
-            Event::ToClient { mount, event: client_event, .. } => match client_event {
-                Some(client_event) => world.mount(at, mount, |mount| mount.handle_event(client_event)),
-                None => world.unmount(at, mount),
-            },
-            Event::IoDone { mount, number, found, .. } => {
-                world.mount(at, mount, |mount| mount.complete_io(number, found));
-            }
-            Event::Wakes { mount, .. } => world.mount(at, mount, |_| ()),
+            Event::Readable(link) => world.read_socket(&link),
             Event::Mounts { .. } => world.begin_mount(at),
             _ => {}
         }
@@ -205,7 +202,7 @@ impl World {
     /// Sends a message to the other end of a connection, in order.
     pub fn send_message(&mut self, from: usize, connection: &Rc<Connection>, message: Message) {
         let to = connection.other(from);
-        let delay = if from == to { self.workload.socket_ns } else { self.latency() };
+        let delay = if from == to { SOCKET_NS } else { self.latency() };
         let arrives = connection.arrival_time(to, self.time() + delay);
         let event = Event::Arrives { to, connection: Rc::clone(connection), message };
         self.schedule(arrives - self.time(), WorldEvent::Workload(event));
@@ -245,89 +242,6 @@ impl World {
                 delay,
                 WorldEvent::Workload(Event::Disconnected { at, connection: Rc::clone(connection) }),
             );
-        }
-    }
-
-    fn begin_mount(&mut self, at: usize) {
-        let load = &mut self.workload;
-        let Some(daemon) = load.daemons[at].as_ref().map(|daemon| daemon.incarnation) else { return };
-        if load.mounts[at].is_some() || load.has_finished[at] {
-            return;
-        }
-        load.last_mount += 1;
-        let number = load.last_mount;
-        let rng = Rng::new(load.rng.next(), 31);
-        load.mounts[at] = Some(Mount::new(number, daemon, load.disk.blocks(), load.disk.journals(), rng));
-        self.trace(|| format!("{at} mounts"));
-        let ends = self.workload.is_finishing;
-        self.mount(at, number, |mount| {
-            if ends {
-                mount.request_unmount()
-            }
-        });
-    }
-
-    /// Removes a simulated mount, cleanly unmounted or not, and schedules the next mount on that node.
-    pub fn unmount(&mut self, at: usize, number: u64) {
-        let Some(mount) = self.workload.mounts[at].take_if(|mount| mount.number == number) else { return };
-        self.trace(|| format!("{at} is unmounted"));
-        let request = Event::ClientRequest { at, incarnation: mount.daemon, mount: number, request: None };
-        self.schedule(self.workload.socket_ns, WorldEvent::Workload(request));
-        let delay = self.workload.rng.pick(&[MS, 100 * MS, S]);
-        self.schedule(delay, WorldEvent::Workload(Event::Mounts { at }));
-    }
-
-    /// Applies the closure `happens` to a simulated mount, runs the mount's threads, and performs their
-    /// outputs.
-    pub fn mount(&mut self, at: usize, number: u64, happens: impl FnOnce(&mut Mount)) {
-        let (now, clock_ns) = (self.time(), self.machines[at].now().0);
-        let Some(mount) = self.workload.mounts[at].as_mut().filter(|mount| mount.number == number) else {
-            return;
-        };
-        let daemon = mount.daemon;
-        happens(mount);
-        for out in mount.run(now, clock_ns) {
-            match out {
-                Out::Request(request) => {
-                    let event = Event::ClientRequest {
-                        at,
-                        incarnation: daemon,
-                        mount: number,
-                        request: Some(request),
-                    };
-                    self.schedule(self.workload.socket_ns, WorldEvent::Workload(event));
-                }
-                Out::Io(io, what) => {
-                    let delay = self.workload.rng.within(20 * US, 200 * US);
-                    self.schedule(
-                        delay,
-                        WorldEvent::Workload(Event::Io { at, mount: number, number: io, io: what }),
-                    );
-                }
-                Out::Wake(time) => {
-                    self.schedule(time - now, WorldEvent::Workload(Event::Wakes { at, mount: number }));
-                }
-                Out::Done => self.workload.operations_done += 1,
-                Out::Unmounted => {
-                    self.workload.has_finished[at] = self.workload.is_finishing;
-                    self.unmount(at, number);
-                }
-                Out::Acquired(name, mode) => self.check_lock(at, name, mode),
-                Out::Lvb(block, content) | Out::Saw(block, content) => self.check_block(at, block, content),
-            }
-        }
-    }
-
-    fn io(&mut self, at: usize, mount: u64, number: u64, io: &Io) {
-        let is_there = self.workload.mounts[at].as_ref().is_some_and(|known| known.number == mount);
-        if !is_there && self.workload.rng.chance(50) {
-            // The request was in flight when its node died, and may or may not take effect.
-            return;
-        }
-        self.trace(|| format!("{at}: {io:x?}"));
-        match self.workload.disk.perform(io) {
-            Ok(found) => self.schedule(0, WorldEvent::Workload(Event::IoDone { at, mount, number, found })),
-            Err(why) => self.fault = Some(format!("{at}: {why}")),
         }
     }
 }

@@ -1,0 +1,185 @@
+//! What connects one mount's process to the rest of the simulation: its socket to the lock manager, its write
+//! lease, and the administrator's commands.
+
+use std::collections::VecDeque;
+
+use cluster_engine::dlm::{ClientEvent, ClientRequest};
+use threads::simulation::{Signal, now_ns};
+
+use super::disk::Initiator;
+use super::shared::Shared;
+
+/// What the administrator wants a mount to do.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Command {
+    Unmount,
+    /// Remounts read-only, or read-write if it is read-only.
+    Remount,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    requests: VecDeque<ClientRequest>,
+    events: VecDeque<ClientEvent>,
+    /// The virtual time at which the latest write lease ends. An eviction shortens it.
+    lease_until_ns: u64,
+    /// The end of the longest lease so far, which the mount may still rely on.
+    longest_lease_until_ns: u64,
+    /// The lock manager has closed its end of the socket.
+    is_hung_up: bool,
+    /// The mount has closed its end of the socket.
+    is_closed: bool,
+    /// The mount was healthy when it closed its end.
+    has_left: bool,
+    is_killed: bool,
+    command: Option<Command>,
+    /// The mount has done its last calls, and its kernel has forgotten all inodes.
+    is_idle: bool,
+}
+
+impl State {
+    fn is_open(&self) -> bool {
+        !self.is_hung_up && !self.is_closed && !self.is_killed
+    }
+
+    fn is_healthy(&self) -> bool {
+        self.is_open() && self.lease_until_ns > now_ns()
+    }
+}
+
+#[derive(Debug)]
+pub struct Link {
+    pub initiator: Initiator,
+    /// The incarnation of the cluster daemon that the mount is connected to.
+    pub daemon: u64,
+    state: Shared<State>,
+    readable: Signal,
+    /// Notified of a command, a closed socket, a new round of calls, and the end of a worker.
+    pub changed: Signal,
+}
+
+impl Link {
+    pub fn new(initiator: Initiator, daemon: u64) -> Self {
+        Self {
+            initiator,
+            daemon,
+            state: Shared::default(),
+            readable: Signal::default(),
+            changed: Signal::default(),
+        }
+    }
+
+    /// Queues a request for the lock manager. Returns false if the socket is closed at either end.
+    pub fn send(&self, request: &ClientRequest) -> bool {
+        self.state.with(|state| {
+            let is_open: bool = state.is_open();
+            state.requests.extend(is_open.then(|| request.clone()));
+            is_open
+        })
+    }
+
+    /// Blocks until the lock manager sends an event. Returns `None` once the socket is closed.
+    pub fn receive(&self) -> Option<ClientEvent> {
+        self.readable.wait_for(|| {
+            self.state.with(|state| {
+                let event: Option<ClientEvent> = state.events.pop_front();
+                (event.is_some() || !state.is_open()).then_some(event)
+            })
+        })
+    }
+
+    /// Closes the mount's end of the socket. Returns false if it was closed already.
+    pub fn close(&self) -> bool {
+        self.readable.notify_all();
+        self.changed.notify_all();
+        self.state.with(|state| {
+            state.has_left |= state.is_healthy();
+            !std::mem::replace(&mut state.is_closed, true)
+        })
+    }
+
+    /// Closes the lock manager's end of the socket.
+    pub fn hang_up(&self) {
+        self.state.with(|state| state.is_hung_up = true);
+        self.readable.notify_all();
+        self.changed.notify_all();
+    }
+
+    /// Keeps the destructors of a killed process from affecting the simulation.
+    pub fn kill(&self) {
+        self.state.with(|state| state.is_killed = true);
+    }
+
+    /// The oldest request that the lock manager has not read.
+    pub fn take_request(&self) -> Option<ClientRequest> {
+        self.state.with(|state| state.requests.pop_front())
+    }
+
+    pub fn deliver(&self, event: ClientEvent) {
+        self.state.with(|state| state.is_open().then(|| state.events.push_back(event)));
+        self.readable.notify_all();
+    }
+
+    pub fn set_lease(&self, until_ns: u64) {
+        self.state.with(|state| {
+            state.lease_until_ns = until_ns;
+            state.longest_lease_until_ns = state.longest_lease_until_ns.max(until_ns);
+        });
+    }
+
+    /// Whether any write lease that the mount was given is still running.
+    pub fn may_write(&self) -> bool {
+        self.state.with(|state| state.longest_lease_until_ns > now_ns())
+    }
+
+    /// Whether the mount's locks are certainly valid, so that no other node can have recovered its journal.
+    pub fn is_healthy(&self) -> bool {
+        self.state.with(|state| state.is_healthy())
+    }
+
+    /// Whether the mount has a reason to fail: it has lost its lock manager or its lease.
+    pub fn may_be_evicted(&self) -> bool {
+        self.state.with(|state| !state.is_healthy() && !state.has_left)
+    }
+
+    pub fn is_hung_up(&self) -> bool {
+        self.state.with(|state| state.is_hung_up)
+    }
+
+    pub fn is_disconnected(&self) -> bool {
+        self.state.with(|state| !state.is_open())
+    }
+
+    /// Whether the mount has left the lockspace of its own accord.
+    pub fn has_left(&self) -> bool {
+        self.state.with(|state| state.has_left)
+    }
+
+    pub fn is_killed(&self) -> bool {
+        self.state.with(|state| state.is_killed)
+    }
+
+    /// Gives the mount a command, unless it is to unmount already.
+    pub fn give(&self, command: Command) {
+        self.state.with(|state| {
+            state.command = state.command.filter(|given| *given == Command::Unmount).or(Some(command));
+        });
+        self.changed.notify_all();
+    }
+
+    pub fn has_command(&self) -> bool {
+        self.state.with(|state| state.command.is_some())
+    }
+
+    pub fn take_command(&self) -> Option<Command> {
+        self.state.with(|state| state.command.take())
+    }
+
+    pub fn is_idle(&self) -> bool {
+        self.state.with(|state| state.is_idle)
+    }
+
+    pub fn set_idle(&self) {
+        self.state.with(|state| state.is_idle = true);
+    }
+}

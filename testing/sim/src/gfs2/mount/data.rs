@@ -1,0 +1,130 @@
+//! System calls on the data of files.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use gfs2_fs::Error;
+
+use super::kernel::{Inode, Version};
+use super::session::{Outcome, Session};
+use crate::gfs2::cells::{self, CELLS};
+use crate::gfs2::history::{CallId, Object, Seen, Value};
+
+/// The number of cells in a page of the kernel's cache.
+const PAGE_CELLS: u32 = 8;
+
+impl Session {
+    fn announce_write(&self, call: CallId, file: &Inode, cells: Range<u32>, stamp: u32) {
+        self.announce(call, Object::Extent(file.tag), 0..cells.end, Value::Is(1));
+        self.announce(call, Object::Data(file.tag), cells, Value::Is(stamp));
+    }
+
+    /// Reads a file past the page cache.
+    pub fn read_directly(&self, file: &Inode, cells: Range<u32>) -> Outcome {
+        self.call(format_args!("read({file:?}, {cells:?})"), &[], |call| {
+            let mut bytes: Vec<u8> = cells::fill(u32::MAX, cells.len() as u32);
+            let length: usize = self.fs.read(file.ino, cells::offset_of(cells.start), &mut bytes)?;
+            self.judge(|history| cells::read_data(history, call, file.tag, cells.start, &bytes[..length]));
+            if length < bytes.len() {
+                let end: u32 = cells.start + cells::count(length as u64);
+                self.judge(|history| history.read(call, Object::Extent(file.tag), end..end + 1, 0));
+            }
+            Ok(())
+        })
+    }
+
+    /// Reads the page with this cell through the page cache, and returns whether the cell exists.
+    pub fn read_page(&self, file: &Inode, cell: u32) -> Outcome<bool> {
+        let first: u32 = cell - cell % PAGE_CELLS;
+        self.call(format_args!("read_page({file:?}, {first})"), &[], |call| {
+            let page: Vec<u8> = match self.kernel.page(file, first.into()) {
+                Some(cached) => cached,
+                None => {
+                    self.request(|| self.kernel.with_busy_page(file, || self.request_page(file, first)))?
+                }
+            };
+            self.judge(|history| cells::read_data(history, call, file.tag, first, &page));
+            Ok(first + cells::count(page.len() as u64) > cell)
+        })
+    }
+
+    fn request_page(&self, file: &Inode, first: u32) -> Result<Vec<u8>, Error> {
+        let (since, mut page): (Version, Vec<u8>) =
+            (self.kernel.version(), cells::fill(u32::MAX, PAGE_CELLS));
+        let length: usize = self.fs.read_for_page_cache(file.ino, cells::offset_of(first), &mut page)?;
+        page.truncate(length);
+        threads::sleep(Duration::ZERO);
+        self.kernel.cache_page(file, first.into(), &page, since);
+        Ok(page)
+    }
+
+    pub fn write(&self, file: &Inode, cells: Range<u32>) -> Outcome {
+        let stamp: u32 = self.new_stamp();
+        self.call(format_args!("write({file:?}, {cells:?}, {stamp})"), &[], |call| {
+            self.announce_write(call, file, cells.clone(), stamp);
+            let bytes: Vec<u8> = cells::fill(stamp, cells.len() as u32);
+            self.kernel.change(file, || self.fs.write(file.ino, cells::offset_of(cells.start), &bytes))
+        })
+    }
+
+    pub fn append(&self, file: &Inode, length: u32) -> Outcome<u32> {
+        let stamp: u32 = self.new_stamp();
+        self.call(format_args!("append({file:?}, {length} cells of {stamp})"), &[], |call| {
+            // Until the call returns, the data may go anywhere.
+            self.announce_write(call, file, 0..CELLS, stamp);
+            let offset: u64 =
+                self.kernel.change(file, || self.fs.append(file.ino, &cells::fill(stamp, length)))?;
+            let first: u32 = cells::count(offset);
+            if first < CELLS {
+                self.judge(|history| history.check(call, (Object::Extent(file.tag), first), Seen::Is(0)));
+            }
+            self.site.history.with(|history| history.retract(call));
+            self.announce_write(call, file, first..first + length, stamp);
+            Ok(first)
+        })
+    }
+
+    /// Changes a cell through a shared mapping. The dirty page is written back after at most `delay`.
+    pub fn store(&self, file: &Inode, cell: u32, delay: Duration) -> Outcome {
+        self.call(format_args!("mmap({file:?})"), &[], |_| self.request(|| self.fs.add_mapping(file.ino)))?;
+        let stored: Outcome = self.read_page(file, cell).and_then(|exists| {
+            if !exists || self.kernel.page(file, (cell - cell % PAGE_CELLS).into()).is_none() {
+                return Ok(());
+            }
+            self.kernel.with_busy_page(file, || {
+                self.kernel.wait_for_writeback(delay);
+                self.write(file, cell..cell + 1)
+            })
+        });
+        self.fs.remove_mapping(file.ino);
+        stored
+    }
+
+    pub fn truncate(&self, file: &Inode, length: u32) -> Outcome {
+        self.call(format_args!("truncate({file:?}, {length})"), &[], |call| {
+            self.announce(call, Object::Extent(file.tag), 0..length, Value::Is(1));
+            self.announce(call, Object::Extent(file.tag), length..CELLS, Value::Is(0));
+            self.announce(call, Object::Data(file.tag), length..CELLS, Value::Is(0));
+            self.request(|| self.kernel.change(file, || self.fs.resize(file.ino, cells::offset_of(length))))
+                .map(drop)
+        })
+    }
+
+    pub fn punch_hole(&self, file: &Inode, cells: Range<u32>) -> Outcome {
+        self.call(format_args!("punch_hole({file:?}, {cells:?})"), &[], |call| {
+            self.announce(call, Object::Data(file.tag), cells.clone(), Value::Is(0));
+            self.request(|| {
+                self.kernel.change(file, || self.fs.punch_hole(file.ino, cells::bytes_of(&cells)))
+            })
+        })
+    }
+
+    /// Allocates blocks without changing the size or the data.
+    pub fn preallocate(&self, file: &Inode, cells: Range<u32>) -> Outcome {
+        self.call(format_args!("fallocate({file:?}, {cells:?})"), &[], |_| {
+            self.request(|| {
+                self.kernel.change(file, || self.fs.allocate(file.ino, cells::bytes_of(&cells), true))
+            })
+        })
+    }
+}

@@ -1,0 +1,109 @@
+//! A mount's path to the shared disk, with the checks on when it may write.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use block::Device;
+use threads::simulation::now_ns;
+
+use crate::gfs2::disk::Change;
+use crate::gfs2::link::Link;
+use crate::gfs2::shared::Shared;
+use crate::gfs2::site::Site;
+use crate::rng::Rng;
+
+pub struct SimulatedDevice {
+    site: Arc<Site>,
+    link: Arc<Link>,
+    rng: Shared<Rng>,
+    measured_bytes: Shared<u64>,
+}
+
+impl SimulatedDevice {
+    pub fn new(site: Arc<Site>, link: Arc<Link>, rng: Rng) -> Self {
+        let size_bytes: u64 = site.disk.with(|disk| disk.image().size_bytes());
+        Self { site, link, rng: Shared::new(rng), measured_bytes: Shared::new(size_bytes) }
+    }
+
+    fn begin(&self, what: &str, offset: u64, length: u64) -> io::Result<()> {
+        if self.link.is_killed() {
+            return Err(io::Error::other("the process is dead"));
+        }
+        let block: u64 = offset / u64::from(self.site.plan.template.block_bytes);
+        self.site.trace(&self.link, || format!("{what} {length} bytes in block {block}"));
+        self.site.progress.with(|progress| progress.last_request_ns = now_ns());
+        self.site.disk.with(|disk| disk.image().check_range(offset, length))
+    }
+
+    fn wait_for_disk(&self) {
+        threads::sleep(Duration::from_nanos(self.rng.with(|rng| rng.below(self.site.plan.disk_ns))));
+    }
+
+    fn change(&self, what: &str, offset: u64, change: Change) -> io::Result<()> {
+        self.begin(what, offset, change.length())?;
+        let fail = |when: &str| {
+            let block: u64 = offset / u64::from(self.site.plan.template.block_bytes);
+            self.site.fail(&self.link, &format!("{what} block {block} {when}"));
+        };
+        if !self.link.may_write() {
+            fail("without a write lease");
+        }
+        let number: u64 = self.site.disk.with(|disk| disk.submit(self.link.initiator, offset, change));
+        self.wait_for_disk();
+        if self.site.disk.with(|disk| disk.complete(number)) {
+            if self.link.has_left() {
+                fail("after it has left the lockspace");
+            }
+            if self.site.freezer.with(|freezer| freezer.as_ref().is_some_and(|link| link.is_healthy())) {
+                fail("while the file system is frozen");
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Device for SimulatedDevice {
+    fn size_bytes(&self) -> u64 {
+        self.measured_bytes.with(|bytes| *bytes)
+    }
+
+    fn measure(&self) -> io::Result<u64> {
+        let size_bytes: u64 = self.site.disk.with(|disk| disk.image().size_bytes());
+        self.measured_bytes.with(|bytes| *bytes = size_bytes);
+        Ok(size_bytes)
+    }
+
+    fn read_at(&self, into: &mut [u8], offset: u64) -> io::Result<()> {
+        self.begin("reads", offset, into.len() as u64)?;
+        // The result is as old as the request, or as new as its completion.
+        let is_late: bool = self.rng.with(|rng| rng.chance(50));
+        if is_late {
+            self.wait_for_disk();
+        }
+        self.site.disk.with(|disk| disk.read(self.link.initiator, into, offset));
+        if !is_late {
+            self.wait_for_disk();
+        }
+        Ok(())
+    }
+
+    fn write_at(&self, from: &[u8], offset: u64) -> io::Result<()> {
+        self.change("writes", offset, Change::Write(from.to_vec()))
+    }
+
+    fn flush(&self) -> io::Result<()> {
+        if self.link.is_killed() {
+            return Err(io::Error::other("the process is dead"));
+        }
+        self.site.trace(&self.link, || "flushes".to_owned());
+        let mark: u64 = self.site.disk.with(|disk| disk.begin_flush());
+        self.wait_for_disk();
+        self.site.disk.with(|disk| disk.end_flush(self.link.initiator.node, mark));
+        Ok(())
+    }
+
+    fn discard(&self, offset: u64, length: u64) -> io::Result<()> {
+        self.change("discards", offset, Change::Discard(length))
+    }
+}

@@ -1,0 +1,213 @@
+//! System calls on directories.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use gfs2_fs::{Attributes, DirectoryEntry, Error, FileType, NewInode, RenameMode};
+use rustix::io::Errno;
+
+use super::kernel::{Inode, Version, tag_of};
+use super::session::{Outcome, Session};
+use crate::gfs2::history::{CallId, Object, Register, Seen, Tag, Value};
+
+/// A name in a directory, by its number.
+pub type Name<'a> = (&'a Inode, u32);
+
+/// The number of entries that one READDIR request asks for. It is small, so that listings take several.
+const READDIR_BATCH: usize = 4;
+
+fn register((directory, name): Name<'_>) -> Register {
+    (Object::Entries(directory.tag), name)
+}
+
+impl Session {
+    fn announce_entry(&self, call: CallId, (directory, name): Name<'_>, value: Value) {
+        self.announce(call, Object::Entries(directory.tag), name..name + 1, value);
+    }
+
+    fn judge_entry(&self, call: CallId, (directory, name): Name<'_>, tag: Tag) {
+        self.judge(|history| history.read(call, Object::Entries(directory.tag), name..name + 1, tag));
+    }
+
+    /// Checks what the result of a call implies about a name: it existed if the result is one of `if_present`,
+    /// and did not if it is one of `if_absent`. `None` stands for success.
+    fn judge_presence<T>(
+        &self,
+        (call, name, result): (CallId, Name<'_>, &Result<T, Error>),
+        if_present: &[Option<Errno>],
+        if_absent: &[Option<Errno>],
+    ) {
+        let errno: Option<Errno> = result.as_ref().err().map(Error::errno);
+        for (results, seen) in [(if_present, Seen::NotZero), (if_absent, Seen::Is(0))] {
+            if results.contains(&errno) {
+                self.judge(|history| history.check(call, register(name), seen));
+            }
+        }
+    }
+
+    /// Runs a request that changes a name.
+    fn change_name<T>(&self, (directory, name): Name<'_>, request: impl FnOnce() -> T) -> T {
+        self.kernel.drop_dentry(directory, name);
+        self.kernel.change(directory, request)
+    }
+
+    /// Enters the inode of a reply into the kernel's caches.
+    fn enter(&self, (directory, name): Name<'_>, attributes: &Attributes, since: Version) -> Inode {
+        self.fs.inc_lookup_count(attributes.ino);
+        let is_cacheable: bool = self.fs.is_reply_cacheable();
+        threads::sleep(Duration::ZERO);
+        let inode: Inode = self.kernel.instantiate(attributes);
+        self.judge_identity(&inode, attributes);
+        if is_cacheable {
+            self.kernel.cache_attributes(attributes, since);
+            self.kernel.cache_dentry(directory, name, Some(&inode), since);
+        }
+        inode
+    }
+
+    pub fn lookup(&self, (directory, name): Name<'_>) -> Outcome<Option<Inode>> {
+        self.call(format_args!("lookup({directory:?}, {name})"), &[], |call| {
+            let found: Option<Inode> = match self.kernel.dentry(directory, name) {
+                Some(cached) => cached,
+                None => self.request(|| self.request_lookup((directory, name)))?,
+            };
+            self.judge_entry(call, (directory, name), found.as_ref().map_or(0, |inode| inode.tag));
+            Ok(found)
+        })
+    }
+
+    fn request_lookup(&self, (directory, name): Name<'_>) -> Result<Option<Inode>, Error> {
+        let since: Version = self.kernel.version();
+        match self.fs.lookup(directory.ino, &self.site.plan.name(name)) {
+            Ok(attributes) => Ok(Some(self.enter((directory, name), &attributes, since))),
+            Err(Error::Refused(Errno::NOENT)) => {
+                if self.fs.is_reply_cacheable() {
+                    threads::sleep(Duration::ZERO);
+                    self.kernel.cache_dentry(directory, name, None, since);
+                }
+                Ok(None)
+            }
+            Err(why) => Err(why),
+        }
+    }
+
+    pub fn create(&self, at: Name<'_>, kind: FileType, owner: u32) -> Outcome<Inode> {
+        let ((directory, name), tag): (Name<'_>, Tag) = (at, self.new_stamp());
+        let new: NewInode<'_> =
+            NewInode { mode: kind as u32, umask: 0, uid: owner, gid: owner, device: (tag, 0), target: b"" };
+        let allowed: [Errno; 2] = [Errno::EXIST, Errno::NOENT];
+        self.call(format_args!("create({directory:?}, {name}, {kind:?} #{tag})"), &allowed, |call| {
+            self.announce_entry(call, at, Value::Is(tag));
+            let since: Version = self.kernel.version();
+            let result: Result<Inode, Error> = self.request(|| {
+                let made =
+                    self.change_name(at, || self.fs.create(directory.ino, &self.site.plan.name(name), &new));
+                made.map(|attributes| self.enter(at, &attributes, since))
+            });
+            self.judge_presence((call, at, &result), &[Some(Errno::EXIST)], &[None, Some(Errno::NOENT)]);
+            result
+        })
+    }
+
+    pub fn link(&self, file: &Inode, at: Name<'_>) -> Outcome<Inode> {
+        let (directory, name): Name<'_> = at;
+        self.call(
+            format_args!("link({file:?}, {directory:?}, {name})"),
+            &[Errno::EXIST, Errno::NOENT],
+            |call| {
+                self.announce_entry(call, at, Value::Is(file.tag));
+                let since: Version = self.kernel.version();
+                let result: Result<Inode, Error> = self.request(|| {
+                    let made = self.change_name(at, || {
+                        self.fs.link(file.ino, directory.ino, &self.site.plan.name(name))
+                    });
+                    made.map(|attributes| self.enter(at, &attributes, since))
+                });
+                self.judge_presence((call, at, &result), &[Some(Errno::EXIST)], &[None]);
+                result
+            },
+        )
+    }
+
+    /// Removes a name, which led to `victim` when the kernel looked it up.
+    pub fn unlink(&self, at: Name<'_>, victim: &Inode) -> Outcome {
+        let (directory, name): Name<'_> = at;
+        let allowed: [Errno; 4] = [Errno::NOENT, Errno::ISDIR, Errno::NOTDIR, Errno::NOTEMPTY];
+        self.call(format_args!("unlink({directory:?}, {name})"), &allowed, |call| {
+            self.announce_entry(call, at, Value::Is(0));
+            let result: Result<(u64, bool), Error> = self.request(|| {
+                self.change_name(at, || {
+                    self.fs.unlink(directory.ino, &self.site.plan.name(name), victim.is_directory)
+                })
+            });
+            if let Ok((ino, true)) = result {
+                self.fs.add_unlinked(ino);
+                self.kernel.mark_unlinked(victim);
+            }
+            self.judge_presence((call, at, &result), &[None, Some(Errno::NOTEMPTY)], &[Some(Errno::NOENT)]);
+            result.map(drop)
+        })
+    }
+
+    /// Renames `from` to `to`, which led to `victim` when the kernel looked it up.
+    pub fn rename(&self, from: Name<'_>, to: Name<'_>, victim: Option<&Inode>, how: RenameMode) -> Outcome {
+        let allowed: [Errno; 6] =
+            [Errno::NOENT, Errno::EXIST, Errno::ISDIR, Errno::NOTDIR, Errno::NOTEMPTY, Errno::INVAL];
+        self.call(format_args!("rename({from:?}, {to:?}, {how:?})"), &allowed, |call| {
+            let left: fn(Register) -> Value =
+                if how == RenameMode::Exchange { Value::CopyOf } else { Value::MovedTo };
+            self.announce_entry(call, to, Value::CopyOf(register(from)));
+            self.announce_entry(call, from, left(register(to)));
+            let [old, new]: [Vec<u8>; 2] = [from.1, to.1].map(|name| self.site.plan.name(name));
+            let rename = || self.fs.rename((from.0.ino, &old), (to.0.ino, &new), how);
+            let result: Result<Option<u64>, Error> =
+                self.request(|| self.change_name(from, || self.change_name(to, rename)));
+            if let Ok(Some(ino)) = result {
+                self.fs.add_unlinked(ino);
+                victim.into_iter().for_each(|victim| self.kernel.mark_unlinked(victim));
+            }
+            self.judge_presence((call, from, &result), &[None], &[]);
+            self.judge_presence((call, to, &result), &[Some(Errno::EXIST)], &[]);
+            result.map(drop)
+        })
+    }
+
+    /// Lists a directory with READDIRPLUS, and returns the tag for each name.
+    pub fn list(&self, directory: &Inode) -> Outcome<BTreeMap<u32, Tag>> {
+        self.call(format_args!("list({directory:?})"), &[], |call| {
+            let mut found: BTreeMap<u32, Tag> = BTreeMap::new();
+            let mut from: Option<u64> = Some(0);
+            while let Some(cookie) = from {
+                from = self.request(|| self.request_entries(directory, cookie, &mut found))?;
+            }
+            for name in 0..self.site.plan.names {
+                self.judge_entry(call, (directory, name), found.get(&name).copied().unwrap_or(0));
+            }
+            Ok(found)
+        })
+    }
+
+    /// Adds the entries from `cookie` on to `found`, and returns the next cookie unless there were none.
+    fn request_entries(
+        &self,
+        directory: &Inode,
+        cookie: u64,
+        found: &mut BTreeMap<u32, Tag>,
+    ) -> Result<Option<u64>, Error> {
+        let since: Version = self.kernel.version();
+        let entries: Vec<(DirectoryEntry, Option<Attributes>)> =
+            self.fs.list_with_attributes(directory.ino, cookie, READDIR_BATCH)?;
+        for (entry, attributes) in &entries {
+            let Some(attributes) = attributes else { continue };
+            match self.site.plan.number_of(&entry.name).filter(|name| !found.contains_key(name)) {
+                Some(name) => {
+                    self.enter((directory, name), attributes, since);
+                    found.insert(name, tag_of(attributes));
+                }
+                None => self
+                    .judge(|_| Err(format!("lists an unknown or repeated name in {directory:?}: {entry:?}"))),
+            }
+        }
+        Ok(entries.last().map(|(entry, _)| entry.next))
+    }
+}

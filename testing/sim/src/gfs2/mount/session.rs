@@ -1,0 +1,122 @@
+//! A mounted file system with its kernel, and the frame of every call: tracing, the oracle and allowed errors.
+
+use std::fmt::{Arguments, Debug};
+use std::ops::Range;
+use std::sync::Arc;
+
+use gfs2_fs::{Error, FileSystem, QuotaMode};
+use rustix::io::Errno;
+
+use super::kernel::Kernel;
+use crate::gfs2::history::{CallId, History, Object, Value};
+use crate::gfs2::link::Link;
+use crate::gfs2::site::Site;
+
+/// The result of a system call. An error that should not occur has already ended the run.
+pub type Outcome<T = ()> = Result<T, Errno>;
+
+pub struct Session {
+    pub site: Arc<Site>,
+    pub link: Arc<Link>,
+    pub fs: Arc<FileSystem>,
+    pub kernel: Arc<Kernel>,
+}
+
+impl Session {
+    /// Makes a call that may be refused with the errors `allowed`, or for lack of space if the plan can cause that.
+    pub fn call<T: Debug>(
+        &self,
+        what: Arguments<'_>,
+        allowed: &[Errno],
+        body: impl FnOnce(CallId) -> Result<T, Error>,
+    ) -> Outcome<T> {
+        self.site.trace(&self.link, || format!("calls {what}"));
+        let call: CallId = self.site.history.with(|history| history.begin(self.link.initiator.mount));
+        let result: Result<T, Error> = body(call);
+        self.site.trace(&self.link, || format!("returns from {what}: {result:?}"));
+        self.site.progress.with(|progress| progress.calls += 1);
+        self.site.history.with(|history| history.end(call));
+        let why: Error = match result {
+            Ok(value) => return Ok(value),
+            Err(why) => why,
+        };
+        let is_expected: bool = match why {
+            Error::Refused(errno) => {
+                self.site.history.with(|history| history.retract(call));
+                allowed.contains(&errno) || self.is_lack_of_space(errno)
+            }
+            _ => false,
+        };
+        if !is_expected && !self.link.may_be_evicted() {
+            self.site.fail(&self.link, &format!("fails in {what}: {why}"));
+        }
+        Err(why.errno())
+    }
+
+    fn is_lack_of_space(&self, errno: Errno) -> bool {
+        let is_full: bool = self.site.plan.template.is_nearly_full || self.site.progress().added_journals > 1;
+        errno == Errno::NOSPC && is_full
+            || errno == Errno::DQUOT && self.site.plan.options.quota == QuotaMode::On
+    }
+
+    /// Tells the oracle what a call is about to write.
+    pub(super) fn announce(&self, call: CallId, object: Object, indexes: Range<u32>, value: Value) {
+        self.site.history.with(|history| history.write(call, object, indexes, value));
+    }
+
+    /// Has the oracle check a result. A mount that may have been evicted can see anything.
+    pub(super) fn judge(&self, check: impl FnOnce(&mut History) -> Result<(), String>) {
+        if self.link.is_healthy()
+            && let Err(why) = self.site.history.with(check)
+        {
+            self.site.fail(&self.link, &why);
+        }
+    }
+
+    /// A number that no other inode or write of the run has.
+    pub(super) fn new_stamp(&self) -> u32 {
+        self.site.progress.with(|progress| {
+            progress.last_stamp += 1;
+            progress.last_stamp
+        })
+    }
+
+    /// Runs a FUSE request. Its glocks are held until `request` has also entered the reply into the kernel's caches.
+    pub(super) fn request<T>(&self, request: impl FnOnce() -> T) -> T {
+        let _reply_guard = self.fs.begin_reply();
+        request()
+    }
+
+    pub fn sync(&self) -> Outcome {
+        self.call(format_args!("fsync"), &[], |call| {
+            self.request(|| self.fs.sync())?;
+            self.site.history.with(|history| history.mark_synced(call));
+            Ok(())
+        })
+    }
+
+    /// Switches between read-only and read-write. No file may be open.
+    pub(super) fn remount(&self, is_read_only: bool) {
+        // A refusal leaves the mount writable, which suits read-only workers too.
+        let _ = self.call(format_args!("remount(read-only: {is_read_only})"), &[Errno::BUSY], |_| {
+            if is_read_only {
+                self.kernel.shrink();
+                self.fs.delete_all_unlinked();
+            }
+            self.fs.set_read_only(is_read_only)
+        });
+    }
+
+    /// Handles FUSE's DESTROY request.
+    pub(super) fn unmount(&self) -> Result<(), String> {
+        self.site.trace(&self.link, || "unmounts".to_owned());
+        let call: CallId = self.site.history.with(|history| history.begin(self.link.initiator.mount));
+        self.kernel.shrink();
+        // This fails unless the mount has frozen the file system.
+        let _ = self.fs.thaw();
+        self.fs.stop_delete_worker();
+        self.fs.close().map_err(|why| format!("cannot unmount: {why}"))?;
+        self.site.history.with(|history| history.mark_synced(call));
+        Ok(())
+    }
+}

@@ -1,0 +1,167 @@
+//! Starts, pauses and ends the mounts' processes, and runs their tasks between the cluster's events.
+
+use std::sync::Arc;
+
+use cluster_engine::dlm::{ClientEvent, ClientRequest};
+use threads::simulation::Process;
+use units::Instant;
+
+use super::disk::Initiator;
+use super::link::Link;
+use super::site::{Notice, Site};
+use super::stack::Event;
+use super::{World, mount};
+use crate::cluster::world::WorldEvent;
+use crate::rng::Rng;
+use crate::world::{MS, S, US};
+
+/// The latency of a socket within one machine.
+pub const SOCKET_NS: u64 = 20 * US;
+
+/// A running mount process.
+#[derive(Debug)]
+pub struct Mount {
+    pub link: Arc<Link>,
+    process: Process,
+}
+
+impl World {
+    /// Processes events and runs tasks for `ns` nanoseconds, or until a check fails or `is_done` returns true.
+    pub fn run_until(&mut self, ns: u64, mut is_done: impl FnMut(&Self) -> bool) {
+        let end: u64 = self.time() + ns;
+        while self.fault.is_none() && !is_done(self) {
+            let task: u64 = self.workload.scheduler.next_due().unwrap_or(u64::MAX);
+            let event: u64 = self.next_event_time().unwrap_or(u64::MAX);
+            self.workload.scheduler.advance_to(task.min(event).min(end));
+            if task.min(event) > end {
+                return self.advance_to(end);
+            }
+            if event <= task {
+                self.run_next_event();
+            } else {
+                self.advance_to(task);
+                self.fault = self.workload.scheduler.run_next().err();
+            }
+            self.handle_notices();
+        }
+    }
+
+    pub fn handle_notices(&mut self) {
+        for notice in self.workload.site.take_notices() {
+            match notice {
+                Notice::Sent(link) | Notice::Closed(link) => self.make_readable(link),
+                Notice::Exits(link, is_clean) if !link.is_killed() => {
+                    self.end_mount(link.initiator.node, is_clean);
+                }
+                Notice::Exits(..) => {}
+                Notice::Fault(why) => self.fault = self.fault.take().or(Some(why)),
+            }
+        }
+    }
+
+    /// Makes the lock manager read a request, or the end of the stream, from a mount's socket.
+    fn make_readable(&mut self, link: Arc<Link>) {
+        self.schedule(SOCKET_NS, WorldEvent::Workload(Event::Readable(link)));
+    }
+
+    pub fn begin_mount(&mut self, at: usize) {
+        let Some(daemon) = self.workload.daemons[at].as_ref().map(|daemon| daemon.incarnation) else {
+            return;
+        };
+        if self.workload.mounts[at].is_some() || self.workload.is_unmounting {
+            return;
+        }
+        let link: Arc<Link> =
+            Arc::new(Link::new(Initiator { node: at, mount: self.workload.started_mounts }, daemon));
+        self.workload.started_mounts += 1;
+        let site: Arc<Site> = Arc::clone(&self.workload.site);
+        site.history.with(|history| history.add_mount(Arc::clone(&link)));
+        site.trace(&link, || "starts".to_owned());
+        let (own, rng): (Arc<Link>, Rng) = (Arc::clone(&link), Rng::new(self.workload.rng.next(), 31));
+        let name: String = format!("mount {} on {at}", link.initiator.mount);
+        let permille: u64 = self.machines[at].clock.permille();
+        let process: Process =
+            self.workload.scheduler.start(&name, permille, move || mount::main(&site, &own, rng));
+        self.workload.mounts[at] = Some(Mount { link, process });
+    }
+
+    /// Ends a node's mount process, if it has one, and schedules the next.
+    pub fn end_mount(&mut self, at: usize, is_clean: bool) {
+        let Some(Mount { link, process }) = self.workload.mounts[at].take() else { return };
+        self.workload.site.trace(&link, || "has ended".to_owned());
+        self.workload.failed_mounts += u64::from(!is_clean);
+        link.kill();
+        // A process ends only after its disk requests.
+        self.workload.site.disk.with(|disk| disk.complete_all(at));
+        self.workload.site.history.with(|history| history.end_mount(link.initiator.mount));
+        self.workload.scheduler.kill(process);
+        if link.close() {
+            self.make_readable(link);
+        }
+        let delay: u64 = self.workload.rng.pick(&[MS, 100 * MS, S]);
+        self.schedule(delay, WorldEvent::Workload(Event::Mounts { at }));
+    }
+
+    /// Stops the tasks of each mount for as long as its machine is paused.
+    pub fn apply_pauses(&mut self) {
+        for at in self.nodes().filter(|at| self.pause_left(*at).is_some()) {
+            let Some(mount) = &self.workload.mounts[at] else { continue };
+            self.workload.scheduler.pause(mount.process, self.machines[at].paused_until);
+            self.workload.site.disk.with(|disk| disk.complete_all(at));
+        }
+    }
+
+    /// Passes the next request on a mount's socket to its lock manager.
+    pub fn read_socket(&mut self, link: &Arc<Link>) {
+        let Initiator { node: at, mount } = link.initiator;
+        if !self.workload.runs(at, link.daemon) || link.is_hung_up() {
+            return;
+        }
+        let request: Option<ClientRequest> = link.take_request();
+        request.iter().for_each(|request| self.workload.locks.note_request(link, request));
+        self.trace(|| {
+            let name = |lock: &u64| self.workload.locks.name(mount, *lock);
+            let what: String = match &request {
+                Some(ClientRequest::Lock { lock, mode, flags, .. }) => {
+                    format!("lock {} {mode:?} {flags:x?}", name(lock))
+                }
+                Some(ClientRequest::Convert { lock, mode, flags, .. }) => {
+                    format!("convert {} {mode:?} {flags:x?}", name(lock))
+                }
+                Some(ClientRequest::Unlock { lock, .. }) => format!("unlock {}", name(lock)),
+                other => format!("{other:?}"),
+            };
+            format!("mount {mount} to {at}: {what}")
+        });
+        self.handle_client_request(at, mount, request);
+    }
+
+    /// Passes an event from a lock manager to a mount. `None` closes the socket.
+    pub fn send_to_client(&mut self, at: usize, client: u64, event: Option<ClientEvent>) {
+        let mount: Option<&Mount> = self.workload.mounts[at].as_ref();
+        let Some(link) = mount.map(|mount| &mount.link).filter(|link| link.initiator.mount == client) else {
+            return;
+        };
+        let Some(event) = event else { return link.hang_up() };
+        if let ClientEvent::WriteLease(until_ns) = event {
+            link.set_lease(self.machines[at].clock.world_time_of(Instant(until_ns)));
+        } else {
+            self.trace(|| {
+                let name = |lock: &u64| self.workload.locks.name(client, *lock);
+                let what: String = match &event {
+                    ClientEvent::Completion { lock, result, .. } => format!("{} is {result:?}", name(lock)),
+                    ClientEvent::Blocking { lock, mode } => format!("{} blocks {mode:?}", name(lock)),
+                    other => format!("{other:?}"),
+                };
+                format!("{at} to mount {client}: {what}")
+            });
+        }
+        if matches!(event, ClientEvent::NodeFailed | ClientEvent::RecoveryDone { .. }) {
+            self.workload.recoveries += 1;
+        }
+        if let Err(why) = self.workload.locks.check_event(link, &event) {
+            self.workload.site.fail(link, &why);
+        }
+        link.deliver(event);
+    }
+}

@@ -1,0 +1,18 @@
+//! State that the simulation shares with the file system's callbacks, which must be `Send` and `Sync`.
+
+use std::sync::{Mutex, PoisonError};
+
+/// A cell whose accesses are not scheduling points.
+#[derive(Debug, Default)]
+pub struct Shared<T>(Mutex<T>);
+
+impl<T> Shared<T> {
+    pub fn new(value: T) -> Self {
+        Self(Mutex::new(value))
+    }
+
+    /// `act` must not block.
+    pub fn with<R>(&self, act: impl FnOnce(&mut T) -> R) -> R {
+        act(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}
