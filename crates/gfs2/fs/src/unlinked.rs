@@ -64,6 +64,10 @@ impl UnlinkedInodes {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn add(&self, ino: u64) {
+        self.state().referenced.insert(ino);
+    }
+
     fn change(&self, change: impl FnOnce(&mut State)) {
         change(&mut self.state());
         self.changed.notify_all();
@@ -115,7 +119,16 @@ impl UnlinkedInodes {
 impl FileSystem {
     /// Records an inode that has lost its last link, to be deleted when the kernel forgets it.
     pub fn add_unlinked(&self, ino: u64) {
-        self.unlinked.state().referenced.insert(ino);
+        self.unlinked.add(ino);
+        // If another node had replaced the name after the kernel's lookup, the kernel does not know this inode.
+        if self.has_lookups(ino) == Some(false) {
+            self.unlinked.examine_after(Duration::ZERO, ino, 0);
+        }
+    }
+
+    /// Whether the kernel references an inode, or `None` unless the mount is shared.
+    fn has_lookups(&self, ino: u64) -> Option<bool> {
+        self.core_unchecked().glocks.as_ref().map(|glocks| glocks.has_lookups(ino))
     }
 
     /// Handles a FUSE FORGET of `times` lookups.
@@ -180,14 +193,12 @@ impl FileSystem {
 
     fn examine(&self, ino: u64, attempts: usize, is_known: impl Fn(u64) -> bool) {
         // Add the inode before asking the kernel, so that a concurrent FORGET is not missed.
-        self.add_unlinked(ino);
+        self.unlinked.add(ino);
         if self.has_inherited_lookups(ino) && !is_known(ino) {
             self.core_unchecked().glocks.iter_mut().for_each(|glocks| glocks.clear_inherited_lookups(ino));
             self.cluster.notify();
         }
-        let has_lookups: Option<bool> =
-            self.core_unchecked().glocks.as_ref().map(|glocks| glocks.has_lookups(ino));
-        if has_lookups.unwrap_or_else(|| is_known(ino)) {
+        if self.has_lookups(ino).unwrap_or_else(|| is_known(ino)) {
             return;
         }
         let _deleting: MutexGuard<'_, ()> =
@@ -210,7 +221,7 @@ impl FileSystem {
         if self.is_frozen() {
             return;
         }
-        self.clear_lookup_counts().into_iter().for_each(|ino| self.add_unlinked(ino));
+        self.clear_lookup_counts().into_iter().for_each(|ino| self.unlinked.add(ino));
         let mut left: Vec<u64> = self.delete_all_unlinked();
         let deadline: Instant = Instant::now() + UNMOUNT_TIMEOUT;
         // A node may have failed just before the unmount.
@@ -221,7 +232,7 @@ impl FileSystem {
         }
         loop {
             // The demote worker may have added inodes meanwhile.
-            left.into_iter().for_each(|ino| self.add_unlinked(ino));
+            left.into_iter().for_each(|ino| self.unlinked.add(ino));
             left = self.delete_all_unlinked();
             if left.is_empty() || Instant::now() >= deadline {
                 return;
