@@ -55,10 +55,10 @@ pub struct Daemon {
 }
 
 impl Daemon {
-    pub fn new(manager: Manager, incarnation: u64) -> Self {
+    pub fn new(me: NodeId, incarnation: u64) -> Self {
         Self {
             incarnation,
-            manager,
+            manager: Manager::new(me),
             dlm_incarnation: incarnation,
             incarnations: BTreeMap::new(),
             reports: BTreeMap::new(),

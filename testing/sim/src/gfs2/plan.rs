@@ -17,7 +17,7 @@ const CALLS_PER_ROUND: (u64, u64) = (15, 60);
 pub struct Plan {
     pub template: Template,
     pub options: Options,
-    /// The lock managers admit kernel nodes, so the mounts recover journals by the kernel's protocol.
+    /// The mounts are told that kernel nodes may join, so they recover journals by the kernel's protocol.
     pub has_kernel_peers: bool,
     pub timing: Timing,
     /// The longest time that a disk request takes.

@@ -142,7 +142,11 @@ impl World {
         let Some(link) = mount.map(|mount| &mount.link).filter(|link| link.initiator.mount == client) else {
             return;
         };
-        let Some(event) = event else { return link.hang_up() };
+        let Some(mut event) = event else { return link.hang_up() };
+        if let ClientEvent::Joined { has_kernel_peers, .. } = &mut event {
+            // Only a lock manager on Corosync says so, but the events that follow are the same.
+            *has_kernel_peers = self.workload.site.plan.has_kernel_peers;
+        }
         if let ClientEvent::WriteLease(until_ns) = event {
             link.set_lease(self.machines[at].clock.world_time_of(Instant(until_ns)));
         } else {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use cluster_engine::dlm::{LockspaceReport, LockspaceUpdate, Manager};
+use cluster_engine::dlm::{LockspaceReport, LockspaceUpdate};
 use cluster_format::dlm::Packet;
 use cluster_format::{NodeId, ViewId};
 use threads::simulation::Scheduler;
@@ -115,9 +115,7 @@ impl Workload for Stack {
 
     fn daemon_started(world: &mut World, at: usize) {
         let incarnation = world.machines[at].incarnation;
-        let new =
-            if world.workload.site.plan.has_kernel_peers { Manager::with_kernel_peers } else { Manager::new };
-        world.workload.daemons[at] = Some(Daemon::new(new(at as NodeId), incarnation));
+        world.workload.daemons[at] = Some(Daemon::new(at as NodeId, incarnation));
         world.schedule(0, WorldEvent::Workload(Event::Timer { at, incarnation }));
         world.schedule(0, WorldEvent::Workload(Event::Mounts { at }));
         world.handle_membership_change(at, false);
