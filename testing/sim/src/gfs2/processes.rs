@@ -46,7 +46,7 @@ impl World {
         }
     }
 
-    pub fn handle_notices(&mut self) {
+    fn handle_notices(&mut self) {
         for notice in self.workload.site.take_notices() {
             match notice {
                 Notice::Sent(link) | Notice::Closed(link) => self.make_readable(link),

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::link::{Command, Link};
 use super::mount::LOCKSPACE;
 use super::stack::Event;
+use super::workload::Kind;
 use super::{World, audit};
 use crate::cluster::faults::{
     cut_one_link, cut_one_way, packet_loss, partition, pause, power_cut, power_cut_all, random_machine,
@@ -17,7 +18,12 @@ use crate::world::{MS, S};
 /// A function that injects one fault into the simulated cluster.
 type Step = fn(&mut World);
 
-const STEPS: [Step; 19] = [
+const STEPS: [Step; 24] = [
+    cut_writer,
+    cut_writer,
+    cut_writer,
+    cut_writer,
+    cut_writer,
     power_cut,
     power_cut,
     power_cut_all,
@@ -69,7 +75,11 @@ pub fn run(world: &mut World) {
     world.run_until(3 * token, |_| false);
     for _ in 0..world.rng.within(1, 5) {
         begin_round(world);
-        run_events(world, token);
+        if world.workload.site.plan.kinds.contains(&Kind::Freeze) && world.rng.chance(50) {
+            world.run_until(token, |world| world.workload.site.freezer.with(|freezer| freezer.is_some()));
+        } else {
+            run_events(world, token);
+        }
         inject(world);
         if world.rng.chance(35) {
             run_into_recovery(world, token);
@@ -125,6 +135,19 @@ fn kill_daemon(world: &mut World) {
     let at = random_machine(world);
     world.kill(at);
     let delay = world.rng.pick(&[10 * MS, S]);
+    world.schedule(delay, WorldEvent::Boots { at });
+}
+
+/// Cuts a node's power just after one of the next disk writes, which is usually in the middle of a commit, a
+/// checkpoint or a journal's recovery.
+fn cut_writer(world: &mut World) {
+    let bound: u64 = world.rng.pick(&[4, 20]);
+    let writes: u64 = world.workload.site.progress().writes + 1 + world.rng.below(bound);
+    let token: u64 = world.config.token.as_nanos() as u64;
+    world.run_until(token, |world| world.workload.site.progress().writes >= writes);
+    let at: usize = world.workload.site.progress().last_writer;
+    world.power_off(at);
+    let delay: u64 = world.rng.pick(&[10 * MS, S]);
     world.schedule(delay, WorldEvent::Boots { at });
 }
 

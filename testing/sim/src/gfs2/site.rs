@@ -33,6 +33,9 @@ pub struct Progress {
     pub calls: u64,
     /// The virtual time of the latest disk or lock request.
     pub last_request_ns: u64,
+    /// The number of completed disk writes, and the node that made the last one.
+    pub writes: u64,
+    pub last_writer: usize,
     /// The last value used for an inode's tag or a write's stamp.
     pub last_stamp: u32,
     /// The number of calls of `grow` that have not succeeded.

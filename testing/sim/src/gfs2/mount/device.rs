@@ -52,6 +52,10 @@ impl SimulatedDevice {
         let number: u64 = self.site.disk.with(|disk| disk.submit(self.link.initiator, offset, change));
         self.wait_for_disk();
         if self.site.disk.with(|disk| disk.complete(number)) {
+            self.site.progress.with(|progress| {
+                progress.writes += 1;
+                progress.last_writer = self.link.initiator.node;
+            });
             if self.link.has_left() {
                 fail("after it has left the lockspace");
             }
