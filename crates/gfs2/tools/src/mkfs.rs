@@ -2,7 +2,10 @@
 
 mod contents;
 mod extended;
+mod journals;
+mod live_lock;
 mod options;
+mod other_nodes;
 mod report;
 #[cfg(test)]
 mod tests;
@@ -82,6 +85,7 @@ fn make(options: &Options) -> Result<(), Exit> {
     if options.is_verbose {
         report::groups(&image);
     }
+    other_nodes::check(&device, path)?;
     warn(path).map_err(|error| Exit::device(path, &error))?;
     if !options.skips_confirmation && !confirm() {
         return Err(Exit::Failed(String::new(), Exit::REFUSED));

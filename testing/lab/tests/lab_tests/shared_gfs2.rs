@@ -74,11 +74,14 @@ fn three_servers_share_a_file_system_and_survive_one() {
     let output = lab.expect_status("b", mount, 32);
     assert!(output.contains("another node has the file system mounted with lock_nolock"), "{output}");
     lab.inside("a", "umount /clustered");
+    lab.inside("b", "mkfs.gfs2 -O -J 8 -j 2 -p lock_dlm -t lab:g /dev/shared");
     for (server, _) in &NODES[..2] {
         lab.wait_until(TIMEOUT, server, mount);
     }
     let output = lab.expect_status("c", alone, 32);
     assert!(output.contains("other nodes have the file system mounted"), "{output}");
+    let output = lab.expect_status("c", "mkfs.gfs2 -O -J 8 -p lock_nolock /dev/shared", 1);
+    assert!(output.contains("the file system lab:g is mounted in the cluster"), "{output}");
     let output = lab.expect_status("c", mount, 32);
     assert!(output.contains("gfs2_jadd"), "{output}");
     lab.inside("a", "gfs2_jadd -J 32 -j 1 /clustered");

@@ -1,6 +1,8 @@
 //! GFS2 on DRBD, mounted by one server at a time.
 
-use mirror::pair::{Pair, PairOptions, SERVERS};
+use std::time::Duration;
+
+use mirror::pair::{Pair, PairOptions, SERVERS, quick_resource};
 use testing_lab::can_run;
 
 const MIRROR_LOAD: &str = env!("CARGO_BIN_EXE_mirror-load");
@@ -106,4 +108,27 @@ fn gfs2_on_one_of_two_primaries_after_the_other() {
         let held: String = (0..=round).map(|round| format!("{round}\n")).collect();
         assert_eq!(lab.inside(server, &words), held);
     }
+}
+
+#[test]
+fn mkfs_refuses_what_the_other_primary_has_mounted() {
+    if !can_run("mkfs_refuses_what_the_other_primary_has_mounted") {
+        return;
+    }
+    let pair = Pair::bare(PairOptions::small("gfs2-mkfs"));
+    let lab = &pair.lab;
+    pair.mirror(&quick_resource().replace("cram-hmac-alg", "allow-two-primaries; cram-hmac-alg"));
+    lab.inside("drbd1", "drbdadm primary r0");
+    let mkfs = "mkfs.gfs2 -O -q -K -p lock_nolock -J 8 /dev/drbd0 2>&1";
+    for server in SERVERS {
+        assert!(!lab.inside(server, mkfs).contains("Warning"));
+    }
+    lab.inside("drbd1", "mount -t gfs2 /dev/drbd0 /mnt && echo kept > /mnt/file && sync /mnt/file");
+    let output = lab.expect_status("drbd0", mkfs, 1);
+    assert!(output.contains("journal0 is in use and the DRBD peer is Primary"), "{output}");
+    lab.inside("drbd1", "grep -x kept /mnt/file");
+
+    lab.fault(&["power-cut", "drbd1"]);
+    lab.wait_until(Duration::from_secs(30), "drbd0", "grep -q Primary/Unknown /run/lockstep/proc/drbd");
+    assert!(lab.inside("drbd0", mkfs).contains("Warning: journal0 on /dev/drbd0 is not clean"));
 }
