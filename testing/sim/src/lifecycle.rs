@@ -104,6 +104,7 @@ impl World {
                 found.hot_extents
             )
         });
+        self.nodes[node].flags_at_attach = found.superblock.flags;
         if let Some(shell) = &mut self.nodes[node].driver {
             shell.set_layout(VOLUME, layout);
         }

@@ -8,6 +8,7 @@ use drbd_api::admin::Refusal;
 use drbd_api::status::DeviceStatus;
 use drbd_engine::State;
 use drbd_engine::event::{CommandId, SocketId};
+use drbd_format::meta::MetaFlags;
 use drbd_format::names::{ConnectionState as C, DiskState as D, Role};
 use drbd_node::driver::Driver;
 
@@ -50,6 +51,8 @@ pub struct Node {
     pub split_brain_solved: bool,
     /// The blocks that online verify has logged as out of sync.
     pub found_differing: BTreeSet<u64>,
+    /// The flags that the last attach found in the metadata.
+    pub flags_at_attach: MetaFlags,
     /// The device size that the engine last reported.
     pub size_sectors: u64,
 }
@@ -75,6 +78,7 @@ impl Node {
             split_brain: false,
             split_brain_solved: false,
             found_differing: BTreeSet::new(),
+            flags_at_attach: MetaFlags(0),
             size_sectors: 0,
         }
     }

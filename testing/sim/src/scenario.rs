@@ -66,6 +66,12 @@ pub fn run(world: &mut World) {
     world.note(|| "== the end".to_owned());
     world.settle();
     world.inspect();
+    if world.fault.is_none() && world.can_restart_primaries() && world.rng.chance(30) {
+        world.note(|| "== worker restarts under two primaries".to_owned());
+        world.restart_primaries();
+        world.settle();
+        world.inspect();
+    }
 }
 
 impl World {

@@ -5,6 +5,7 @@ pub mod commands;
 pub mod disks;
 pub mod network;
 pub mod power;
+pub mod restarts;
 pub mod split_brain;
 pub mod two_primaries;
 pub mod verify;

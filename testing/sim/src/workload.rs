@@ -36,6 +36,10 @@ pub enum Pending {
 pub struct Application {
     /// The I/O requests that the simulated application has submitted and that have not completed yet.
     pub pending: BTreeMap<IoRequestId, Pending>,
+    /// The operation of each pending request, and the stamp of its data.
+    operations: BTreeMap<IoRequestId, (IoRequest, u64)>,
+    /// The requests that a dead worker did not answer, which the kernel sends to the next one.
+    held: BTreeMap<IoRequestId, Pending>,
     /// Incremented whenever the simulated application starts, so that events from an earlier start are
     /// ignored.
     generation: u64,
@@ -133,6 +137,34 @@ impl World {
         }
     }
 
+    /// Stops the application on `node`, and keeps its unanswered requests for the next worker.
+    pub(crate) fn hold_requests(&mut self, node: usize) {
+        let application: &mut Application = &mut self.work.applications[node];
+        application.running = false;
+        application.held = std::mem::take(&mut application.pending);
+    }
+
+    /// Submits the requests again that [`Self::hold_requests`] has kept.
+    pub(crate) fn resend_requests(&mut self, node: usize) {
+        for (request, pending) in std::mem::take(&mut self.work.applications[node].held) {
+            self.work.applications[node].pending.insert(request, pending);
+            self.send_request(node, request);
+        }
+    }
+
+    fn send_request(&mut self, node: usize, request: IoRequestId) {
+        let Some(&(op, stamp)) = self.work.applications[node].operations.get(&request) else { return };
+        self.note(|| format!("node {node}: submits {request:?} {op:?} stamp {stamp}"));
+        let mut bytes: Option<Buffer> = None;
+        if let IoRequest::Write { range, .. } = op {
+            stamp::fill(bytes.insert(Buffer::new(range.bytes() as usize)), stamp, range.start);
+        }
+        self.drive(node, |driver| {
+            let payload = bytes.map(|buffer| driver.store_payload(buffer));
+            driver.handle(EngineEvent::Submit { volume: VOLUME, request, op, payload });
+        });
+    }
+
     pub(crate) fn work(&mut self, node: usize, generation: u64) {
         let application = &self.work.applications[node];
         if !application.running || application.generation != generation {
@@ -217,28 +249,20 @@ impl World {
         let request = IoRequestId(work.next_request);
         work.next_request += 1;
         work.applications[node].submitted += 1;
-        let mut bytes = None;
         let pending = match op {
             IoRequest::Read(range) => Pending::Read(range, model.now()),
             IoRequest::Flush => Pending::Flush(model.now()),
             IoRequest::Write { range, fua } => {
                 work.next_stamp += 1;
-                let mut buffer = Buffer::new(range.bytes() as usize);
-                stamp::fill(&mut buffer, work.next_stamp, range.start);
-                bytes = Some(buffer);
                 Pending::Change(model.begin(node, work.next_stamp, range), fua)
             }
             IoRequest::Discard(range) | IoRequest::WriteZeroes { range, .. } => {
                 Pending::Change(model.begin(node, 0, range), false)
             }
         };
-        let stamp = self.work.next_stamp;
-        self.note(|| format!("node {node}: submits {request:?} {op:?} stamp {stamp}"));
-        self.work.applications[node].pending.insert(request, pending);
-        self.drive(node, |driver| {
-            let payload = bytes.map(|buffer| driver.store_payload(buffer));
-            driver.handle(EngineEvent::Submit { volume: VOLUME, request, op, payload });
-        });
+        work.applications[node].operations.insert(request, (op, work.next_stamp));
+        work.applications[node].pending.insert(request, pending);
+        self.send_request(node, request);
     }
 
     /// Returns a bit mask of the simulated nodes that must have a write that `node` completes now, judging by
@@ -255,7 +279,7 @@ impl World {
     /// Returns the logical time at which the oldest simulated read in flight was submitted, or `u64::MAX` if
     /// there is none.
     pub(crate) fn oldest_read(&self) -> u64 {
-        let pending = self.work.applications.iter().flat_map(|application| application.pending.values());
+        let pending = self.work.applications.iter().flat_map(|a| a.pending.values().chain(a.held.values()));
         let reads = pending.filter_map(|pending| match pending {
             Pending::Read(_, since) => Some(*since),
             _ => None,
@@ -282,6 +306,10 @@ impl World {
         let Some(pending) = self.work.applications[node].pending.remove(&request) else {
             return self.expect(Err(("requests_complete_once", format!("node {node}: {request:?} again"))));
         };
+        self.work.applications[node].operations.remove(&request);
+        if self.is_spared && outcome.is_err() {
+            return self.expect(Err(("a_restart_is_harmless", format!("node {node}: {request:?} failed"))));
+        }
         if std::mem::take(&mut self.work.applications[node].stalled) {
             self.next_work(node);
         }

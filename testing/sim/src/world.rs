@@ -118,6 +118,8 @@ pub struct World {
     /// Whether the simulated handlers may refuse a resync. False during the initial sync and the final
     /// checks.
     pub handlers_refuse: bool,
+    /// Only faults occur that applications must not notice: no request may fail, no node be fenced, and no brain split.
+    pub is_spared: bool,
     /// The first check that failed in this simulation run.
     pub fault: Option<Fault>,
     /// Print a trace of the run.
@@ -161,6 +163,7 @@ impl World {
             altered: 0,
             found_altered: 0,
             handlers_refuse: false,
+            is_spared: false,
             fault: None,
             tracing,
             hash: 0xcbf2_9ce4_8422_2325,
@@ -360,6 +363,12 @@ impl World {
                 Effect::Close(socket, drain) => self.closes(node, socket, drain),
                 Effect::Complete(request, outcome) => self.completed(node, request, outcome),
                 Effect::RunHandler(call) => {
+                    if self.is_spared
+                        && matches!(call.handler, Handler::FencePeer | Handler::InitialSplitBrain)
+                    {
+                        let why: String = format!("node {node} runs {}", call.handler.name());
+                        self.expect(Err(("a_restart_is_harmless", why)));
+                    }
                     let (time, status) =
                         self.plan.handler(call.handler, self.handlers_refuse, &mut self.handler_rng);
                     let status = if call.handler == Handler::FencePeer { None } else { Some(status) };
@@ -468,7 +477,7 @@ impl World {
     /// gets its own model from now on.
     fn lost_contact(&mut self, node: usize) {
         let goes_on = |n: &Node| n.is_primary() && n.disk_state() == D::UpToDate;
-        if self.rival.is_none() && self.nodes.iter().all(goes_on) {
+        if !self.is_spared && self.rival.is_none() && self.nodes.iter().all(goes_on) {
             self.note(|| format!("node {node}: parts from another primary"));
             self.acked_alone = [false; 2];
             self.rival = self.model.clone().map(|mut model| {

@@ -25,12 +25,8 @@ fn a_shared_file_system_survives_upgrade_and_reboots() {
     alpha.start_writers("shared");
     bravo.start_writers("shared");
 
-    let expected = [
-        "r0 has two primaries",
-        "not upgraded: GFS2 on /dev/drbd0",
-        "not upgraded: cluster daemon",
-        "to do:",
-    ];
+    let expected =
+        ["\nupgraded: DRBD", "not upgraded: GFS2 on /dev/drbd0", "not upgraded: cluster daemon", "to do:"];
     alpha.expect(INSTALL, 0, &expected);
     alpha.writers_progress("shared");
     // The old cluster daemon still runs its agents, although its file is gone.

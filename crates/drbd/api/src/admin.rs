@@ -167,6 +167,8 @@ pub enum Command {
         /// The name of the resource to query, or `None` for all resources.
         resource: Option<String>,
     },
+    /// Changes nothing. Refused if an [`Upgrade`](Self::Upgrade) would now cost applications more than a pause.
+    CheckUpgrade,
     /// Drains I/O and hands the block devices over to a newly started daemon binary.
     Upgrade,
     /// Stops the daemon. Refused while any resource is configured.

@@ -7,6 +7,7 @@ pub mod fencing;
 mod handlers;
 pub mod net_options;
 pub mod refusal;
+mod restart_grace;
 pub mod role_change;
 mod roles;
 pub mod running_handlers;

@@ -85,6 +85,8 @@ pub struct Resource {
     pub(crate) suspended: Suspended,
     /// Writes that the lost peer did not confirm, kept while I/O is suspended for fencing.
     pub(crate) frozen: Vec<SentWrite>,
+    /// Until when another Primary that has closed the connection may return without being fenced.
+    pub(crate) restart_grace_until: Option<Instant>,
     /// Whether application requests wait or fail while DRBD has suspended I/O.
     pub(crate) io_policy: SuspendedIoPolicy,
     /// Whether a request to become Primary is waiting for the `fence-peer` handler to exit.
@@ -116,6 +118,7 @@ impl Resource {
             delayed: VecDeque::new(),
             suspended: Suspended::default(),
             frozen: Vec::new(),
+            restart_grace_until: None,
             io_policy: SuspendedIoPolicy::default(),
             promoting: false,
             promotion_retry: None,
@@ -189,6 +192,7 @@ impl Resource {
     /// Runs after every event: starts all work that the event has unblocked or whose time has come.
     fn run_pending_work(&mut self) {
         self.handle_timers();
+        self.end_restart_grace_if_due();
         self.thaw_if_due();
         self.apply_suspended_io_policy();
         self.run_delayed_commands();
@@ -283,7 +287,8 @@ impl Resource {
                 cooling,
             ]
         });
-        let of_resource: [Option<Instant>; 3] = [
+        let of_resource: [Option<Instant>; 4] = [
+            self.restart_grace_deadline(),
             self.connection_deadline(),
             self.connection.idle_epoch_deadline(),
             lease_expiry.map(|until| until + Duration::from_nanos(1)),

@@ -8,7 +8,7 @@ use drbd_api::admin::{Command, Response};
 pub fn required_access(command: &Command) -> Access {
     use Command::*;
     let role = match command {
-        Status { .. } | Show { .. } | Follow { .. } => Role::View,
+        Status { .. } | Show { .. } | Follow { .. } | CheckUpgrade => Role::View,
         Primary { force: false, .. }
         | Secondary { .. }
         | PauseSync { .. }

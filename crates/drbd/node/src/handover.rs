@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use supervisor::{HandoverRecord, Supervisor};
 
 use crate::device_names::{DEV, DeviceNames};
+use crate::restart::Policy;
 
 /// Format version of [`ResourceRecord`].
 const VERSION: u32 = 2;
@@ -108,6 +109,19 @@ impl ResourceRecord {
             minors: minors.collect(),
             connection,
         }
+    }
+
+    pub fn policy(&self) -> Policy {
+        let fences = |(_, attach): &(u16, Option<Command>)| matches!(attach, Some(Command::Attach { options, .. }) if options.fencing != 0);
+        Policy {
+            fences: self.minors.values().any(fences),
+            allows_two_primaries: matches!(&self.connect, Some(Command::Connect { options, .. }) if options.allow_two_primaries),
+        }
+    }
+
+    /// Whether a backing device is another resource's DRBD device.
+    pub fn is_stacked(&self) -> bool {
+        self.last_disks.values().any(|disk| disk.to_string_lossy().starts_with("/dev/drbd"))
     }
 
     /// The device node and symlinks of a minor under /dev.

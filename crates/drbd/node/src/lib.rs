@@ -24,6 +24,7 @@ mod reactor;
 mod registry;
 mod report;
 pub mod resource_thread;
+pub mod restart;
 pub mod resync_groups;
 mod zeroing;
 

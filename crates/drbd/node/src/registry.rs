@@ -9,6 +9,7 @@ mod removal;
 mod roles;
 mod shutdown;
 mod takeover;
+mod upgrade;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -192,6 +193,7 @@ impl Registry {
             Command::DelMinor { minor } => self.del_minor(minor),
             Command::DelResource { resource } => self.del_resource(&resource),
             Command::Down { resource } => self.down(&resource),
+            Command::CheckUpgrade => self.check_upgrade(),
             Command::Upgrade => self.upgrade(),
             Command::Shutdown => self.shutdown(),
         };

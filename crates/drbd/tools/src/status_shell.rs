@@ -1,11 +1,14 @@
 //! `sh-status`: the state of devices as shell variables.
 
-use drbd_api::status::{DeviceStatus, ResourceStatus};
+use drbd_api::status::{DeviceFlags, DeviceStatus, ResourceStatus};
 use drbd_format::names::{ConnectionState, DiskState, Role};
 
 /// Formats one device's state as shell variables, followed by the `_sh_status_process` call that marks their
 /// end.
 pub fn shell(resource: &ResourceStatus, device: &DeviceStatus) -> String {
+    if device.is_recovering {
+        return shell(resource, &as_applications_see_it(device));
+    }
     let is_unused = device.connection == ConnectionState::StandAlone
         && device.disk == DiskState::Diskless
         && device.role != Role::Primary;
@@ -33,6 +36,19 @@ pub fn shell(resource: &ResourceStatus, device: &DeviceStatus) -> String {
         flag(flags.resync_paused_by_peer),
         flag(flags.resync_paused_by_user),
     )
+}
+
+/// Presents a device that waits to be promoted again after a worker restart as a Primary with suspended I/O. LINBIT's
+/// resource agent would otherwise report a failure, or withdraw the promotion score, and Pacemaker would stop the
+/// applications that the restart is meant to spare.
+fn as_applications_see_it(device: &DeviceStatus) -> DeviceStatus {
+    DeviceStatus {
+        role: Role::Primary,
+        disk: DiskState::UpToDate,
+        flags: DeviceFlags { io_suspended: true, ..device.flags },
+        is_recovering: false,
+        ..device.clone()
+    }
 }
 
 const SHELL_UNCONFIGURED: &str = "_cstate=Unconfigured\n_role=\n_peer=\n_disk=\n_pdsk=\n_flags_susp=\n\

@@ -154,7 +154,8 @@ fn check_kernel(release: &str) -> anyhow::Result<()> {
 
 fn manual_action(kind: &Kind, with_bricks: bool) -> &'static str {
     match kind {
-        Kind::Drbd | Kind::Cluster => "reboot this node when convenient, one node at a time",
+        Kind::Drbd => "run `lockstep upgrade` when that has changed, or reboot, one node at a time",
+        Kind::Cluster => "reboot this node when convenient, one node at a time",
         Kind::Gfs2(_) | Kind::GlusterMount(_) => "unmount it and mount it again when convenient",
         Kind::Brick(_) if with_bricks => {
             "try again later, or accept client errors: `gluster adopt BRICK force`"

@@ -1,4 +1,4 @@
-//! Workers die under two primaries that both write.
+//! Workers die and are upgraded under two primaries that both write.
 
 use std::time::Duration;
 
@@ -104,6 +104,7 @@ fn workers_die_under_two_primaries_that_fence() {
         "lockstep status --json | grep -q 'needs the peer to become Primary again'",
     );
     lab.expect_status("drbd0", "OCF_RESKEY_drbd_resource=r0 lockstep ocf drbd monitor", 8);
+    lab.inside("drbd0", "drbdsetup sh-status r0 | grep -x _role=Primary");
     kill(&pair, &["drbd0"]);
     lab.inside("drbd1", &format!("kill -CONT $({WORKER})"));
     await_writes(&pair);
@@ -124,6 +125,38 @@ fn a_new_worker_splits_no_brain_without_fencing() {
     for server in SERVERS {
         kill(&pair, &[server]);
         await_writes(&pair);
+    }
+    check_disks(&pair);
+}
+
+/// The handler reports a fenced peer at once, as crm-fence-peer.sh does when it has banned that node.
+#[test]
+fn a_restart_fences_nobody() {
+    if !can_run("a_restart_fences_nobody") {
+        return;
+    }
+    let pair = Pair::bare(PairOptions::small("dual-spared"));
+    let lab = &pair.lab;
+    let fencing =
+        "  handlers { fence-peer \"touch /run/fenced; exit 4\"; }\n  disk { fencing resource-and-stonith; ";
+    start_writers(&pair, &quick_resource().replacen("  disk { ", fencing, 1));
+    for policy in ["resource-and-stonith", "resource-only", "dont-care"] {
+        for server in SERVERS {
+            lab.inside(server, &format!("drbdadm disk-options --fencing={policy} r0"));
+        }
+        kill(&pair, &["drbd0"]);
+        await_writes(&pair);
+        for servers in [&SERVERS[1..], &SERVERS] {
+            std::thread::scope(|scope| {
+                for server in servers {
+                    scope.spawn(|| lab.inside(server, "lockstep drbd upgrade"));
+                }
+            });
+            await_writes(&pair);
+        }
+    }
+    for server in SERVERS {
+        lab.inside(server, "test ! -e /run/fenced");
     }
     check_disks(&pair);
 }

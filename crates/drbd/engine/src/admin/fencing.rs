@@ -66,7 +66,7 @@ impl Resource {
     /// (`conn_disconnect`).
     pub(crate) fn fence_lost_peer(&mut self) {
         let unknown = self.devices.values().any(|d| d.state().pdsk >= D::DUnknown);
-        if self.role() != Role::Primary || !unknown {
+        if self.role() != Role::Primary || !unknown || self.restart_grace_until.is_some() {
             return;
         }
         match self.highest_fencing() {

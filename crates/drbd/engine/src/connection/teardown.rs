@@ -89,6 +89,7 @@ impl Resource {
     /// Closes all sockets and cleans up the requests in flight. Returns true if there was a connection, or an
     /// attempt, to restart.
     fn drop_connection(&mut self, why: C, drain: bool) -> bool {
+        self.begin_restart_grace(why);
         self.schedule_final_flush();
         let had_sockets: bool = self.connection.reset(&mut self.ctx, drain);
         let was_open = self.connection.state() >= C::WFReportParams || self.connection.state() == C::TearDown;

@@ -57,6 +57,32 @@ impl Resource {
         }
     }
 
+    /// Suspends I/O as `resource-and-stonith` does, whatever the policy is.
+    pub(crate) fn suspend_for_fencing(&mut self) {
+        let before: Suspended = self.suspended;
+        self.suspended.fencing = true;
+        self.log_suspension_change(before);
+    }
+
+    /// Undoes [`Self::suspend_for_fencing`], and continues without the peer.
+    pub(crate) fn resume_unfenced(&mut self) {
+        let before: Suspended = self.suspended;
+        self.stop_waiting_for_peer();
+        if !self.suspended.any() {
+            self.abandon_frozen();
+        }
+        self.log_suspension_change(before);
+    }
+
+    /// Marks the frozen writes even if I/O stays suspended for another reason, because the peer may return from a
+    /// power failure. Marks them before the new UUID: if the disk fails first, the peer must not count as complete.
+    fn stop_waiting_for_peer(&mut self) {
+        let lost: Vec<SentWrite> = std::mem::take(&mut self.frozen);
+        self.mark_writes_out_of_sync(lost);
+        self.generate_due_uuids();
+        self.suspended.fencing = false;
+    }
+
     fn log_suspension_change(&mut self, before: Suspended) {
         if before.any() != self.suspended.any() {
             let (from, to) = (u8::from(before.any()), u8::from(self.suspended.any()));
@@ -119,13 +145,7 @@ impl Resource {
             }
         } else {
             if before.fencing && is_peer_outdated {
-                // Mark the writes even if I/O stays suspended for another reason, because the peer may return
-                // from a power failure. Mark them before the new UUID: if the disk fails first, the peer must
-                // not count as complete.
-                let lost = std::mem::take(&mut self.frozen);
-                self.mark_writes_out_of_sync(lost);
-                self.generate_due_uuids();
-                self.suspended.fencing = false;
+                self.stop_waiting_for_peer();
             }
             self.suspended.no_data &= !has_data;
             // Do this even if I/O stays suspended for another reason: after `resume-io` the writes must be on

@@ -2,12 +2,12 @@
 
 use drbd_api::admin::{Command, DiskOptions, ResizeParams};
 use drbd_engine::event::AdminCommand;
-use drbd_format::meta::MetaFlags;
 use drbd_format::names::{DiskState, Role};
 
 use super::{Registry, code, execute, lock, refused};
 use crate::backing;
 use crate::resource_thread::{self, Outcome, ThreadHandle};
+use crate::restart;
 
 impl Registry {
     pub(super) fn disk_options(&self, minor: u32, options: DiskOptions) -> Outcome {
@@ -54,7 +54,7 @@ impl Registry {
         self.resync_groups.set_dependency(minor, options.resync_after)?;
         let mut warnings = execute(&entry.thread, attach, Some((volume, open)))
             .inspect_err(|_| drop(self.resync_groups.set_dependency(minor, None)))?;
-        if flags.has(MetaFlags::PRIMARY_IND) && !flags.has(MetaFlags::CONNECTED_IND) {
+        if restart::was_degraded(flags) {
             config.degraded.insert(minor);
         } else {
             config.degraded.remove(&minor);

@@ -1,8 +1,8 @@
-//! Stopping the daemon, and preparing it for an upgrade.
+//! Stopping the daemon.
 
 use drbd_api::admin::Refusal;
 
-use super::{Registry, ResourceEntry, code, lock, refused};
+use super::{Registry, code, lock, refused};
 use crate::resource_thread::Outcome;
 
 /// The resources that could not be taken down, each with its refusal.
@@ -44,15 +44,5 @@ impl Registry {
         }
         self.event_log.close();
         Ok(())
-    }
-
-    /// Stops accepting application I/O and waits for requests in flight, so that a new worker can take over
-    /// the frontends.
-    pub(super) fn upgrade(&self) -> Outcome {
-        let entries: Vec<ResourceEntry> = lock(&self.resources).values().cloned().collect();
-        for entry in &entries {
-            entry.thread.drain();
-        }
-        Ok(Vec::new())
     }
 }

@@ -10,16 +10,16 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
-use drbd_api::admin::{Command, Refusal};
+use drbd_api::admin::Refusal;
 use drbd_api::status::DeviceStatus;
 use drbd_engine::event::AdminCommand;
-use drbd_format::names::{ConnectionState, DiskState};
 
 use super::{Registry, ResourceConfig, ResourceEntry, device_status, execute, lock};
 use crate::backing;
 use crate::frontends::{self, Frontends, ServiceMode};
 use crate::handover::{InheritedFrontends, InheritedState, ResourceRecord};
 use crate::resource_thread::{self, Outcome};
+use crate::restart::RECOVERY_MAX;
 
 /// The longest time for which a new worker delays commands while it restores the previous worker's resources,
 /// so that they rarely see a half-restored state. Shorter than the tools' 5 s connection timeout.
@@ -27,18 +27,6 @@ const COMMAND_DELAY_MAX: Duration = Duration::from_secs(3);
 
 /// How long to retry a disk that the previous worker's last operations still hold open.
 const DISK_CLAIM_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// How long a restarted worker waits for a resync to this node to finish before it promotes the node again. A
-/// Primary that loses its sync source midway has no usable data.
-const RESYNC_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// How long a promotion waits for the peer before the fencing policy applies. Longer than the default
-/// `connect-int`.
-const PEER_TIMEOUT: Duration = Duration::from_secs(15);
-
-/// How long a restarted worker tries to make a minor Primary again. After this time, the minor's device fails
-/// all I/O.
-const RECOVERY_MAX: Duration = Duration::from_secs(60);
 
 const POLL: Duration = Duration::from_millis(20);
 
@@ -144,7 +132,7 @@ impl Takeover {
             waiting.retain(|&(minor, volume)| {
                 let device: Option<DeviceStatus> = device_status(&self.entry.thread, minor);
                 let is_primary: bool = device
-                    .is_some_and(|device| should_promote(&device, self.began.elapsed()))
+                    .is_some_and(|device| self.record.policy().should_promote(&device, self.began.elapsed()))
                     && self.promote(minor, volume);
                 if is_primary {
                     self.serve(minor, volume);
@@ -174,14 +162,8 @@ impl Takeover {
         }
     }
 
-    /// Whether a restarted worker must wait for the handshake with the peer before it promotes `minor` again.
-    /// Promoting earlier could fence a healthy peer, or cause a split brain with a peer that is also Primary.
     fn needs_peer(&self, minor: u32) -> bool {
-        let fences: bool = self.record.minors.values().any(
-            |(_, attach)| matches!(attach, Some(Command::Attach { options, .. }) if options.fencing != 0),
-        );
-        let allows_two: bool = matches!(&self.record.connect, Some(Command::Connect { options, .. }) if options.allow_two_primaries);
-        fences || allows_two && !lock(&self.entry.config).degraded.contains(&minor)
+        self.record.policy().needs_peer(lock(&self.entry.config).degraded.contains(&minor))
     }
 
     fn has_expired(&self) -> bool {
@@ -263,15 +245,4 @@ fn undo_late_promotion(entry: &ResourceEntry, minor: u32, volume: u16, response:
             let _ = execute(&entry.thread, AdminCommand::Secondary { volume }, None);
         }
     }
-}
-
-/// Whether a restarted worker should now try to promote a formerly Primary device, or keep waiting for the
-/// peer or a resync. `elapsed` is the time since it began to restore the resource.
-fn should_promote(device: &DeviceStatus, elapsed: Duration) -> bool {
-    if device.connection.is_connected() {
-        return matches!(device.disk, DiskState::UpToDate | DiskState::Diskless) || elapsed >= RESYNC_TIMEOUT;
-    }
-    device.connection == ConnectionState::StandAlone
-        || device.peer_disk <= DiskState::Outdated
-        || elapsed >= PEER_TIMEOUT
 }

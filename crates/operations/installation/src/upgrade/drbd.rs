@@ -1,4 +1,4 @@
-//! Decides whether the DRBD daemon may be restarted. Its peers see a restart as a lost connection.
+//! Decides whether the DRBD daemon may be restarted.
 
 use anyhow::{bail, ensure};
 use drbd_api::admin::{Command, Response, SOCKET};
@@ -19,9 +19,18 @@ pub fn status() -> anyhow::Result<Vec<ResourceStatus>> {
     }
 }
 
-/// Fails if restarting the DRBD daemon is unsafe, because it drops the peer connections: a resource has two
-/// primaries, or a primary without an up-to-date disk.
+/// Fails if restarting the DRBD daemon would now cost applications more than a pause.
 pub fn check_restart() -> anyhow::Result<()> {
+    match call_daemon(&Command::CheckUpgrade) {
+        Ok(Response::Done { .. }) => Ok(()),
+        Ok(Response::Refused(refusal)) => bail!("{}", refusal.detail),
+        _ => check_abrupt_restart(),
+    }
+}
+
+/// The check for the daemon of release 0.1.0, which does not know the request above, and drops its connections without
+/// telling the peers.
+fn check_abrupt_restart() -> anyhow::Result<()> {
     for ResourceStatus { name, devices, .. } in status()? {
         for device in devices {
             let sides = [(device.role, device.disk), (device.peer_role, device.peer_disk)];

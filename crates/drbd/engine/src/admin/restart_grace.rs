@@ -1,0 +1,58 @@
+//! The time that one of two Primaries gives the other's daemon to restart, before it fences that node.
+//!
+//! A node that has lost its power or its link closes no socket. One that does is probably alive, and fencing it would
+//! stop its applications. I/O is suspended meanwhile under either fencing policy, so the delay lets no data diverge.
+//! (Upstream has no daemon that could restart, and runs the handler at once.)
+
+use std::time::Duration;
+
+use drbd_format::names::{ConnectionState as C, DiskState as D, Role};
+use drbd_format::wire::Features;
+
+use crate::admin::fencing::DONT_CARE;
+use crate::resource::Resource;
+use crate::time::Instant;
+
+/// The default `ping-int`: a peer that has closed its sockets is fenced no later than an idle one that went silent.
+const RESTART_GRACE: Duration = Duration::from_secs(10);
+
+impl Resource {
+    /// Suspends I/O and delays `fence-peer`, if the connection is ending because another Primary has closed it.
+    pub(crate) fn begin_restart_grace(&mut self, why: C) {
+        let are_both_primary: bool = self.role() == Role::Primary && self.peer_role() == Role::Primary;
+        let fences: bool = self.devices.values().any(|device| device.fencing() != DONT_CARE);
+        let is_current: bool = self.devices.values().all(|device| device.state().disk == D::UpToDate);
+        // Without this feature, a crashed Primary cannot connect to a Primary that has kept its UUID (rule 41).
+        let can_return: bool = self.connection.agreed().features & Features::WSAME != 0;
+        let is_staying: bool = self.demoting.is_none();
+        if why == C::BrokenPipe && are_both_primary && fences && is_current && can_return && is_staying {
+            let seconds: u64 = RESTART_GRACE.as_secs();
+            self.ctx.info(format_args!(
+                "the other Primary has closed the connection; waiting {seconds} s for it"
+            ));
+            self.restart_grace_until = Some(self.ctx.now + RESTART_GRACE);
+            self.suspend_for_fencing();
+        }
+    }
+
+    /// The end of the grace period. A state exchange postpones it, because the UUIDs must not change after the peer
+    /// has received them.
+    pub(crate) fn restart_grace_deadline(&self) -> Option<Instant> {
+        self.restart_grace_until.filter(|_| !self.is_exchanging_state())
+    }
+
+    /// Ends the grace period if the peer is back. Applies the fencing policy if the time is up, or if I/O has been
+    /// resumed without the peer.
+    pub(crate) fn end_restart_grace_if_due(&mut self) {
+        let Some(until) = self.restart_grace_deadline() else { return };
+        if self.connection.state() >= C::Connected {
+            self.restart_grace_until = None;
+        } else if until <= self.ctx.now || !self.suspended.fencing {
+            self.restart_grace_until = None;
+            if !self.waits_for_fencing() {
+                self.resume_unfenced();
+            }
+            self.fence_lost_peer();
+        }
+    }
+}
