@@ -36,7 +36,8 @@ impl World {
 
     pub(crate) fn dial_arrives(&mut self, from: usize, incarnation: u64) {
         let to = 1 - from;
-        if self.is_cut() || !self.nodes[to].is_up() {
+        // A server whose worker is being replaced refuses the connection at once.
+        if self.is_cut() || !(self.nodes[to].is_up() || self.is_spared) {
             return self.after(DIAL_TIMEOUT, Event::DialFails { from, incarnation });
         }
         let delay = self.latency();

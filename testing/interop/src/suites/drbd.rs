@@ -16,6 +16,7 @@ mod proc_text;
 mod protocols;
 mod reconnect;
 mod replication;
+mod restarts;
 mod resync_after;
 mod resync_commands;
 mod setup;
@@ -301,6 +302,10 @@ const SCENARIOS: &[Scenario<Testbed>] = &[
     scenario("stonith-freezes-kernel", |t| fencing::stonith_freezes(t, Implementation::Kernel)),
     scenario("peer-returns-to-frozen-kernel", |t| fencing::peer_returns_to_frozen(t, Implementation::Kernel)),
     scenario("leaving-outdates-kernel", |t| fencing::disconnect_outdates(t, Implementation::Kernel)),
+    scenario("worker-restarts-beside-kernel", |t| restarts::beside_the_kernel(t, "")),
+    scenario("worker-restarts-beside-fencing-kernel", |t| {
+        restarts::beside_the_kernel(t, "fencing resource-and-stonith;")
+    }),
     scenario("suspended-by-order-kernel", |t| suspend::by_command(t, Implementation::Kernel)),
     scenario("suspended-without-data-kernel", |t| suspend::without_data(t, Implementation::Kernel)),
     scenario("target-refuses-us", |t| handlers::target_refuses(t, Implementation::Ours)),

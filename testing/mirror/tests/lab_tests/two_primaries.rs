@@ -135,7 +135,7 @@ fn a_restart_fences_nobody() {
     if !can_run("a_restart_fences_nobody") {
         return;
     }
-    let pair = Pair::bare(PairOptions::small("dual-spared"));
+    let pair = Pair::bare(PairOptions::small("spared"));
     let lab = &pair.lab;
     let fencing =
         "  handlers { fence-peer \"touch /run/fenced; exit 4\"; }\n  disk { fencing resource-and-stonith; ";

@@ -63,6 +63,8 @@ const REGRESSION_SEEDS: &[u64] = &[
     12596079,
     // Writes that only the failed local disk had were withheld, and completed after a resync from the peer.
     12730656,
+    // A suspended Primary kept its UUID when its crashed peer returned, and was upgraded before the resync began.
+    716, 1177,
 
     // --- False or missed split brains ---
     // A source crashed before its sync UUID was durable.

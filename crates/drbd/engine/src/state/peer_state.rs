@@ -4,6 +4,7 @@ use drbd_format::names::{ConnectionState as C, DiskState as D, Role};
 use drbd_format::wire::{StateWord, UuidFlags, Uuids};
 
 use crate::connection::protocol_version::PROTOCOL_SKIP_INITIAL_SYNC;
+use crate::connection::transfer_log::SentWrite;
 use crate::event::Level;
 use crate::metadata::generations::JUST_CREATED;
 use crate::request::disk_ops::DiskOpKind;
@@ -236,6 +237,21 @@ impl Resource {
             self.generate_due_uuids();
             return self.lose_connection(C::ProtocolError);
         }
+        if os.conn < C::Connected && ns.conn == C::WFBitMapS {
+            // A crashed Primary may have lost what it acknowledged, and its activity log covers only its own writes.
+            let lost: Vec<SentWrite> = self.frozen.extract_if(.., |sent| sent.volume == volume).collect();
+            self.mark_writes_out_of_sync(lost);
+            if may_have_crashed && is_due {
+                // The suspended writes are about to complete on this disk alone. With equal UUIDs, the crashed node
+                // would be the source (rule 40) if this one were demoted and disconnected before the resync starts.
+                self.ctx.info("the peer has crashed; reconnecting with a new current UUID");
+                let lost: Vec<SentWrite> = std::mem::take(&mut self.frozen);
+                self.mark_writes_out_of_sync(lost);
+                self.generate_due_uuids();
+                return self.lose_connection(C::NetworkFailure);
+            }
+        }
+        let Some(device) = self.devices.get(&volume) else { return };
         let differs = device.disk.as_ref().is_some_and(|disk| disk.bitmap.count() != 0);
         let waited_for_disk = self.suspended.no_data && os.role == Role::Primary && os.disk >= D::Consistent;
         if may_have_crashed && counts_as_equal && waited_for_disk && differs {

@@ -10,6 +10,7 @@ mod less_durable;
 mod losses;
 mod pair;
 mod read_balancing;
+mod restart_grace;
 mod resync_commands;
 mod resync_end;
 mod roles;

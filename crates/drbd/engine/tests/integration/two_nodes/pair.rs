@@ -17,7 +17,7 @@ use units::SectorRange;
 
 use crate::two_nodes::fresh_disk::fresh_disk;
 
-const DISK_BYTES: u64 = 9 << 20;
+pub const DISK_BYTES: u64 = 9 << 20;
 
 /// An upper bound on the actions (such as sends and disk operations) that a DRBD engine may emit for one
 /// packet, given the test's 9 MiB disks.
