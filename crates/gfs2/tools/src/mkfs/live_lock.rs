@@ -1,9 +1,10 @@
 //! Asks this node's lock manager whether anybody holds a file system's live lock, as every mount in a cluster does.
 
 use std::os::unix::net::UnixStream;
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use cluster_api::dlm::{ClientEvent, ClientRequest, Flags, LVB_BYTES, LockResult, Mode};
+use cluster_api::dlm::{ClientEvent, ClientRequest, Flags, LVB_BYTES, LockResult, Mode, admin};
 use cluster_api::membership;
 use control::{Client, frame};
 use gfs2_fs::LockName;
@@ -53,16 +54,27 @@ pub fn probe(table: &str) -> LiveLock {
     LiveLock::Free
 }
 
+/// The name of this node's cluster if it has quorum, from the cluster daemon or else from `dlm_controld`.
+fn quorate_cluster() -> Option<String> {
+    let connect = |socket: PathBuf| {
+        let mut daemon: Client = Client::connect(&socket, ANSWER_TIMEOUT).ok()?;
+        daemon.set_answer_timeout(Some(ANSWER_TIMEOUT)).ok().map(|()| daemon)
+    };
+    if let Some(mut daemon) = connect(cluster_conf::socket()) {
+        return match daemon.call(&membership::Request::Status).ok()? {
+            membership::Reply::Status(status) => status.write_lease_ms.map(|_| status.cluster),
+            _ => None,
+        };
+    }
+    match connect(cluster_conf::dlm_admin_socket())?.call(&admin::Request::Controld).ok()? {
+        admin::Reply::Controld(Some(status)) => status.is_quorate.then_some(status.cluster),
+        _ => None,
+    }
+}
+
 fn join(table: &str) -> Option<UnixStream> {
     let (cluster, name) = table.split_once(':')?;
-    let mut daemon: Client = Client::connect(&cluster_conf::socket(), ANSWER_TIMEOUT).ok()?;
-    daemon.set_answer_timeout(Some(ANSWER_TIMEOUT)).ok()?;
-    let membership::Reply::Status(status) = daemon.call(&membership::Request::Status).ok()? else {
-        return None;
-    };
-    if status.cluster != cluster || status.write_lease_ms.is_none() {
-        return None;
-    }
+    quorate_cluster().filter(|own| own == cluster)?;
     let mut stream: UnixStream =
         Client::connect(&cluster_conf::dlm_client_socket(), ANSWER_TIMEOUT).ok()?.into_stream();
     stream.set_read_timeout(Some(ANSWER_TIMEOUT)).ok()?;
