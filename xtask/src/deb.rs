@@ -18,13 +18,20 @@ const PRODUCTS: &[(&str, &[&str])] = &[
     ("drbd", &["drbd"]),
     ("gfs2", &["gfs2"]),
     ("gluster", &["gluster", "glfs"]),
-    ("cluster", &["corosync", "cman", "dlm", "crm", "cib", "fence", "attrd", "stonith"]),
+    ("dlm", &["dlm"]),
+    ("cluster", &["corosync", "cman", "crm", "cib", "fence", "attrd", "stonith"]),
     ("lab", &["nova"]),
 ];
 
 /// The source and destination of the files that only the Debian package has.
 const COPIED: &[(&str, &str)] = &[
     ("CHANGELOG.md", "usr/share/doc/lockstep/changelog"),
+    ("crates/lockstep/debian/agents/drbd", "usr/lib/lockstep/drbd/lib/ocf/resource.d/linbit/drbd"),
+    (
+        "crates/lockstep/debian/agents/Filesystem",
+        "usr/lib/lockstep/gfs2/lib/ocf/resource.d/heartbeat/Filesystem",
+    ),
+    ("crates/lockstep/debian/agents/controld", "usr/lib/lockstep/dlm/lib/ocf/resource.d/pacemaker/controld"),
     ("crates/lockstep/debian/needrestart.conf", "etc/needrestart/conf.d/lockstep.conf"),
     ("crates/lockstep/debian/lintian-overrides", "usr/share/lintian/overrides/lockstep"),
     ("crates/platform/logging/lockstep.logrotate", "etc/logrotate.d/00-lockstep"),
@@ -69,12 +76,13 @@ fn stage(repository: &Path, binary: &Path, root: &Path, changelog: String) -> an
     let mut compressed = vec![doc.join("changelog"), doc.join("changelog.Debian")];
     for (path, content) in staging::files(repository, binary, Path::new("/usr"))? {
         let place = place(&path)?;
-        content.write(&usr, &place)?;
-        if is_called_by_pcs(&path) {
-            content.write(&usr, &Path::new("lib/lockstep/pcs").join(&path))?;
-        }
-        if path.starts_with("share/man") {
-            compressed.push(usr.join(place));
+        let second: Option<PathBuf> =
+            second_product(&path).map(|product| Path::new("lib/lockstep").join(product).join(&path));
+        for place in second.into_iter().chain([place]) {
+            content.write(&usr, &place)?;
+            if path.starts_with("share/man") {
+                compressed.push(usr.join(place));
+            }
         }
     }
     for (source, target) in COPIED {
@@ -98,6 +106,15 @@ fn place(path: &Path) -> anyhow::Result<PathBuf> {
         .find(|(_, parts)| parts.iter().any(|part| text.contains(part)))
         .with_context(|| format!("{text} belongs to no product: add it to PRODUCTS in {}", file!()))?;
     Ok(Path::new("lib/lockstep").join(product).join(path))
+}
+
+/// The product that has a file in addition to the one that [`place`] chooses.
+fn second_product(path: &Path) -> Option<&'static str> {
+    if path.to_string_lossy().contains("dlm_tool") {
+        // The cluster daemon contains a lock manager.
+        return Some("cluster");
+    }
+    is_called_by_pcs(path).then_some("pcs")
 }
 
 /// Whether a file replaces a tool of Pacemaker or Corosync, which pcs runs from /usr/sbin.

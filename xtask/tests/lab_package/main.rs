@@ -2,5 +2,6 @@
 
 mod cluster;
 mod originals;
+mod pacemaker;
 mod site;
 mod standalone;

@@ -85,6 +85,11 @@ fn links(server: &Server<'_>) {
     assert_eq!(server.run(&format!("{verify} 2>&1")), "");
     server.expect("lockstep links", 0, &["drbd     enabled", "pcs      disabled"]);
     server.run(
+        "for agent in linbit/drbd heartbeat/Filesystem pacemaker/controld; do
+            test -L /usr/lib/ocf/resource.d/$agent; OCF_ROOT=/usr/lib/ocf /usr/lib/ocf/resource.d/$agent meta-data | grep '<parameter '
+        done",
+    );
+    server.run(
         "lockstep links enable pcs; test /usr/sbin/cibadmin -ef /usr/bin/lockstep
         lockstep links disable pcs; test ! -L /usr/sbin/cibadmin",
     );

@@ -57,6 +57,10 @@ impl Site {
         site
     }
 
+    pub fn lab(&self) -> &TestLab {
+        &self.lab
+    }
+
     pub fn server(&self, name: &'static str) -> Server<'_> {
         Server { lab: &self.lab, name }
     }

@@ -26,6 +26,8 @@ pub enum Kind {
     /// A `glusterfsd` process, identified by the name of its volfile.
     Brick(String),
     Rebalance,
+    /// The lock manager that runs beside Corosync.
+    LockManager,
     Cluster,
     Witness,
     /// A monitoring service, identified by its `lockstep` subcommand: `metrics`, `hooks` or `mount-health`.
@@ -60,6 +62,7 @@ impl Kind {
             }
             ["gluster-rebalance", ..] => Self::Rebalance,
             ["cluster", rest @ ..] if rest.contains(&"daemon") => Self::Cluster,
+            ["dlm_controld", ..] => Self::LockManager,
             ["witness", ..] => Self::Witness,
             [name @ ("metrics" | "hooks" | "mount-health"), ..] => Self::Monitor((*name).to_owned()),
             _ => return None,
@@ -88,6 +91,7 @@ impl fmt::Display for Kind {
             Self::Quota => f.write_str("quota process"),
             Self::Brick(name) => write!(f, "brick {name}"),
             Self::Rebalance => f.write_str("rebalance"),
+            Self::LockManager => f.write_str("dlm_controld"),
             Self::Cluster => f.write_str("cluster daemon"),
             Self::Witness => f.write_str("witness"),
             Self::Monitor(command) => write!(f, "lockstep {command}"),
@@ -121,6 +125,15 @@ pub fn running() -> anyhow::Result<Vec<Daemon>> {
     let mut daemons: Vec<_> = fs::read_dir("/proc").context("/proc")?.flatten().filter_map(daemon).collect();
     daemons.sort();
     Ok(daemons)
+}
+
+/// Whether a program of this name runs, Lockstep's or another, outside containers and lab servers.
+pub fn has_process_named(name: &str) -> bool {
+    let namespace: Option<PathBuf> = fs::read_link("/proc/self/ns/pid").ok();
+    fs::read_dir("/proc").into_iter().flatten().flatten().map(|entry| entry.path()).any(|process| {
+        fs::read_to_string(process.join("comm")).is_ok_and(|own| own.trim_end() == name)
+            && fs::read_link(process.join("ns/pid")).ok() == namespace
+    })
 }
 
 /// Sends SIGTERM to the chosen daemons and waits until they have exited.

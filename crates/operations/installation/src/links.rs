@@ -3,7 +3,8 @@
 //! The package keeps each product's files in a tree of its own. Enabling a product mirrors that tree in
 //! /usr/local, which shells, man(1) and systemd search first. The originals stay where they are: they call
 //! each other by absolute path, and `gluster hand-back` needs them. Only programs that are run by absolute
-//! path are diverted: the mount helpers, and Pacemaker's tools for pcs.
+//! path are diverted: the mount helpers, the resource agents that expect the kernel's drivers, and Pacemaker's
+//! tools for pcs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
@@ -19,8 +20,8 @@ use os::atomic_file::{self, Durability};
 use serde::{Deserialize, Serialize};
 use walkdir::WalkDir;
 
-use crate::diversion;
 use crate::system::{has_systemd, require_root, systemctl};
+use crate::{daemons, diversion};
 
 /// The package's private directory, with one subdirectory for each product.
 const PRIVATE: &str = "/usr/lib/lockstep";
@@ -32,11 +33,15 @@ const RECORD: &str = "/var/lib/lockstep/links.json";
 /// because Pacemaker cannot be administered while it is enabled.
 const PCS: &str = "pcs";
 
+/// The product that replaces `dlm_controld`.
+const DLM: &str = "dlm";
+
 /// Make the originals' command and unit names run Lockstep, or undo that
 ///
 /// The package installs drbdadm, mount.gfs2, gluster, crm and the rest below /usr/lib/lockstep, where they disturb no
 /// other package. Enabling a product puts its programs, manual pages, completions and units into /usr/local and diverts
-/// its mount helpers in /sbin. `pcs` diverts Pacemaker's tools there too. No service is started or stopped. Without a command, the products are listed.
+/// its mount helpers in /sbin and its resource agents in /usr/lib/ocf. `dlm` is the lock manager alone, for use with
+/// Corosync and Pacemaker; `cluster` replaces those too. `pcs` diverts Pacemaker's tools. No service is started or stopped. Without a command, the products are listed.
 #[derive(Parser)]
 #[command(name = "lockstep links", args_conflicts_with_subcommands = true)]
 struct Arguments {
@@ -67,7 +72,7 @@ enum Command {
 
 #[derive(clap::Args)]
 struct Selection {
-    /// The products to act on: drbd, gfs2, gluster, cluster, pcs, lab, or all (which does not enable pcs)
+    /// The products to act on: drbd, gfs2, dlm, gluster, cluster, pcs, lab, or all (which does not enable pcs)
     #[arg(required = true, value_name = "PRODUCT")]
     products: Vec<String>,
 }
@@ -125,6 +130,10 @@ fn run(arguments: Arguments) -> anyhow::Result<()> {
     if !after.contains("cluster") {
         after.remove(PCS);
     }
+    ensure!(
+        before.contains(DLM) == after.contains(DLM) || !daemons::has_process_named("dlm_controld"),
+        "dlm_controld is running, and has to be stopped by what started it: `pcs node standby` or `systemctl stop dlm` first"
+    );
     record.change_to(&after)?;
     after.difference(&before).for_each(|product| println!("{product}: enabled"));
     before.difference(&after).for_each(|product| println!("{product}: disabled"));
@@ -161,7 +170,7 @@ fn list(known: &BTreeSet<String>, as_json: bool) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Lists the files of these products. Maps the path at which each is installed, in /usr/local or /sbin, to
+/// Lists the files of these products. Maps the path at which each is installed, in /usr/local, /sbin or /usr/lib/ocf, to
 /// its source in the package's private directory ([`PRIVATE`]).
 fn files<'a>(products: impl IntoIterator<Item = &'a String>) -> anyhow::Result<BTreeMap<PathBuf, PathBuf>> {
     let mut files = BTreeMap::new();
@@ -171,7 +180,11 @@ fn files<'a>(products: impl IntoIterator<Item = &'a String>) -> anyhow::Result<B
             let relative = source.strip_prefix(&tree)?;
             let is_diverted: bool =
                 tree.ends_with(PCS) || relative.to_string_lossy().starts_with("sbin/mount.");
-            let prefix = if is_diverted { "/" } else { "/usr/local" };
+            let prefix: &str = match is_diverted {
+                true => "/",
+                false if relative.starts_with("lib/ocf") => "/usr",
+                false => "/usr/local",
+            };
             if !source.is_dir() {
                 files.insert(Path::new(prefix).join(relative), source);
             }
@@ -186,6 +199,10 @@ fn as_unit(path: &Path) -> Option<&str> {
 
 fn as_diverted(path: &Path) -> Option<&str> {
     path.to_str().filter(|path| path.starts_with("/sbin/"))
+}
+
+fn is_agent(path: &Path) -> bool {
+    path.starts_with("/usr/lib/ocf")
 }
 
 impl Record {
@@ -233,7 +250,7 @@ impl Record {
 }
 
 fn check(added: &BTreeSet<PathBuf>, removed: &BTreeSet<PathBuf>) -> anyhow::Result<()> {
-    for path in added.iter().filter(|path| as_diverted(path).is_none()) {
+    for path in added.iter().filter(|path| as_diverted(path).is_none() && !is_agent(path)) {
         ensure!(path.symlink_metadata().is_err(), "{} exists: move it away first", path.display());
     }
     // Stopping Debian's glusterd.service kills the bricks, and stopping ours does not: a takeover swaps the unit first.
@@ -257,6 +274,9 @@ fn publish(path: &Path, source: &Path) -> anyhow::Result<()> {
         // systemd would treat a link as a "linked unit", which conflicts with the original's enablement.
         return replace(path, &fs::read(source)?);
     }
+    if is_agent(path) && !is_own_link(path) {
+        return diversion::wrap_agent(path, source);
+    }
     if !is_own_link(path) {
         as_diverted(path).map_or(Ok(()), diversion::add)?;
         path.parent().map_or(Ok(()), fs::create_dir_all)?;
@@ -275,6 +295,9 @@ fn withdraw(path: &Path) -> anyhow::Result<()> {
             }
         }
         return remove_if_present(path);
+    }
+    if is_agent(path) {
+        return diversion::unwrap_agent(path, is_own_link(path));
     }
     if is_own_link(path) {
         fs::remove_file(path)?;

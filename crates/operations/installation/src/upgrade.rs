@@ -123,6 +123,7 @@ fn upgrade(daemon: &Daemon, with_bricks: bool) -> anyhow::Result<()> {
         }
         Kind::Brick(_) => bail!("its replicas on other servers must stay up while it restarts"),
         Kind::Rebalance => bail!("it is moving files"),
+        Kind::LockManager => bail!("a restart gives up this node's locks"),
         Kind::Cluster => bail!("a restart stops this node's resources and gives up its locks"),
         Kind::Witness => bail!("a node that depends on its vote would lose quorum"),
     }
@@ -155,6 +156,7 @@ fn check_kernel(release: &str) -> anyhow::Result<()> {
 fn manual_action(kind: &Kind, with_bricks: bool) -> &'static str {
     match kind {
         Kind::Drbd => "run `lockstep upgrade` when that has changed, or reboot, one node at a time",
+        Kind::LockManager => "run `pcs node standby --wait` and `pcs node unstandby`, one node at a time",
         Kind::Cluster => "reboot this node when convenient, one node at a time",
         Kind::Gfs2(_) | Kind::GlusterMount(_) => "unmount it and mount it again when convenient",
         Kind::Brick(_) if with_bricks => {

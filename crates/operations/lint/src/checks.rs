@@ -6,6 +6,7 @@ mod fencing;
 mod firewall;
 mod gluster;
 mod hosts;
+pub mod kernel_dlm;
 mod membership;
 mod mounts;
 pub mod programs;

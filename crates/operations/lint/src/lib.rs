@@ -80,6 +80,8 @@ fn examine(path: &Path, takeover_on: Option<&Host>, report: &mut Report) -> Opti
 fn examine_root(root: &Root, is_local: bool, takeover_on: Option<&Host>, report: &mut Report) -> System {
     let system = System::read(root, report);
     checks::all(&system, report);
+    checks::kernel_dlm::check(&system, root, report);
+    report.about(Product::Dlm, |report| checks::daemon::check_dlm_conf(root, report));
     runbook::check_history(root, report);
     let copy = (!is_local).then_some(root);
     report.about(Product::Cluster, |report| {

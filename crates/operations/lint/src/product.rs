@@ -16,15 +16,16 @@ pub enum Product {
     Gluster,
     /// The cluster stack (Corosync, cman and Pacemaker), as software that Lockstep can replace on a host.
     Cluster,
+    /// The lock manager alone, beside the original Corosync and Pacemaker.
+    Dlm,
 }
 
 impl Product {
     /// All the software that Lockstep can replace, in the order in which `lockstep lint --takeover` prints
     /// its verdicts.
-    pub const ALL: [Self; 4] = [Self::Drbd, Self::Gfs2, Self::Gluster, Self::Cluster];
+    pub const ALL: [Self; 5] = [Self::Drbd, Self::Gfs2, Self::Gluster, Self::Cluster, Self::Dlm];
 
-    /// Returns the software that Lockstep can replace (DRBD, GFS2, GlusterFS or the cluster stack) whose
-    /// display name is `name`.
+    /// Returns the product whose display name is `name`.
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|product| product.to_string() == name)
     }
@@ -60,6 +61,7 @@ impl fmt::Display for Product {
             Self::Gfs2 => "gfs2",
             Self::Gluster => "gluster",
             Self::Cluster => "cluster",
+            Self::Dlm => "dlm",
         })
     }
 }

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::path::Path;
 
-use cluster_conf::Settings;
+use cluster_conf::{DLM_CONF, Settings};
 use serde::Serialize;
 
 use crate::host::Kernel;
@@ -60,6 +60,12 @@ impl fmt::Display for Refusal {
         for Finding { file, line, reason, .. } in &self.obstacles {
             writeln!(f, "  {}", crate::command::printable(&format!("{file}:{line}: {reason}")))?;
         }
+        if self.obstacles.iter().all(|finding| finding.product == Some(Product::Cluster)) {
+            writeln!(
+                f,
+                "`lockstep links enable dlm gfs2` keeps Corosync and Pacemaker, and moves one node at a time"
+            )?;
+        }
         f.write_str("`lockstep lint --takeover` says what to do")
     }
 }
@@ -89,7 +95,14 @@ fn obstacles(report: &Report, product: Product) -> impl Iterator<Item = &Finding
                 | Code::ProgramMissing
                 | Code::HostUnfit
         );
-        is_obstacle && finding.severity == Severity::Error && finding.product == Some(product)
+        let concerns: bool = match (product, finding.product) {
+            // The cluster daemon contains the lock manager, but does not read dlm.conf.
+            (Product::Cluster, Some(Product::Dlm)) => !finding.file.ends_with(DLM_CONF),
+            // An unreadable CIB may hide another user of the kernel's DLM.
+            (Product::Dlm, Some(Product::Cluster)) => finding.code == Code::Unreadable,
+            (_, owner) => owner == Some(product),
+        };
+        is_obstacle && finding.severity == Severity::Error && concerns
     })
 }
 
@@ -105,6 +118,13 @@ fn configured_at(system: &System, product: Product) -> Option<&Location> {
         Product::Cluster => {
             let resource = || Some(&system.cib.as_ref()?.primitives.first()?.at);
             system.cluster().map(|cluster| &cluster.totem_at).or_else(resource)
+        }
+        Product::Dlm => {
+            let resource =
+                system.cib.iter().flat_map(|cib| cib.of_agent("controld")).map(|primitive| &primitive.at);
+            resource
+                .chain(system.mounts.iter().filter(|mount| mount.needs_dlm()).map(|mount| &mount.at))
+                .next()
         }
     }
 }
@@ -129,7 +149,7 @@ fn oldest_kernel(product: Product) -> Kernel {
     match product {
         Product::Drbd => (5, 8),
         Product::Gluster => (5, 6),
-        Product::Gfs2 | Product::Cluster => (5, 3),
+        Product::Gfs2 | Product::Cluster | Product::Dlm => (5, 3),
     }
 }
 

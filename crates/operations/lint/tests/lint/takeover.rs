@@ -118,13 +118,83 @@ fn the_output_ends_with_one_line_for_each_product() {
         lint::run(options.iter().map(Into::into).chain([root.path("").into()]).collect(), false)
     };
     let (status, output) = run(&["--takeover"]);
-    let lines: Vec<_> = output.lines().rev().take(4).collect();
+    let lines: Vec<_> = output.lines().rev().skip(1).take(4).collect();
     assert_eq!((status, lines[3]), (2, "drbd: can be taken over (not configured)"));
     assert!(
         lines[0].starts_with("cluster: cannot be taken over: totem.transport: iba is unsupported"),
         "{output}"
     );
+    assert!(output.ends_with("dlm: can be taken over (not configured)\n"), "{output}");
     let json: serde_json::Value = serde_json::from_str(&run(&["--takeover", "--json"]).1).unwrap();
     assert_eq!(json["products"][3]["can_be_taken_over"], false);
     assert!(run(&[]).0 < 2);
+}
+
+const SHARED: &str = "primitive dlm ocf:pacemaker:controld\nclone dlms dlm\n\
+    primitive fs ocf:lockstep:Filesystem params device=/dev/sdb directory=/shared fstype=gfs2\nclone shared fs\n";
+
+const VOLUME_GROUP: &str = "primitive locks ocf:heartbeat:lvmlockd\n\
+    primitive lv ocf:heartbeat:LVM-activate params vgname=vg vg_access_mode=lvmlockd\n";
+
+/// The verdicts against `gfs2` and `dlm` for a cluster with a shared GFS2, more resources, and more files.
+fn refused_beside(resources: &str, files: &[(&str, &str)]) -> Vec<String> {
+    let (mut root, host) = site();
+    root.write("etc/crm.conf", format!("{SHARED}{resources}"));
+    files.iter().for_each(|(path, text)| root.write(path, text));
+    refused(&root, &host).into_iter().filter(|line| !line.starts_with("cluster")).collect()
+}
+
+#[test]
+fn other_users_of_the_kernels_dlm_are_named() {
+    for (resources, name) in [
+        (VOLUME_GROUP, "locks (lvmlockd)"),
+        ("primitive c ocf:heartbeat:clvm\n", "c (clvm)"),
+        ("primitive o Filesystem params device=/dev/sdc directory=/o fstype=ocfs2\n", "o (Filesystem)"),
+        ("primitive md Raid1 params raiddev=/dev/md0\nclone mds md\n", "md (Raid1)"),
+    ] {
+        let verdicts = refused_beside(resources, &[]);
+        let [gfs2, dlm] = &verdicts[..] else { panic!("{verdicts:?}") };
+        assert!(gfs2.starts_with("gfs2: cannot") && gfs2.contains(name), "{gfs2}");
+        assert!(
+            dlm.starts_with(&format!("dlm: cannot be taken over: {name} needs the kernel's DLM")),
+            "{dlm}"
+        );
+    }
+}
+
+#[test]
+fn what_needs_no_kernel_dlm_does_not_keep_the_lock_manager_from_being_replaced() {
+    let sanlock = ("etc/lvm/backup/vg", "vg {\n\tlock_type = \"sanlock\"\n}\n");
+    assert_eq!(refused_beside(VOLUME_GROUP, &[sanlock]), [""; 0]);
+    let exclusive =
+        "primitive lv LVM-activate params vgname=vg vg_access_mode=system_id\nprimitive md Raid1\n";
+    assert_eq!(refused_beside(exclusive, &[]), [""; 0]);
+    // Corosync stays, and with it the settings that Lockstep's cluster daemon lacks.
+    let corosync = CLUSTER.replace("two_node: 1", "auto_tie_breaker: 1");
+    assert_eq!(refused_beside("", &[("etc/corosync/corosync.conf", &corosync)]), [""; 0]);
+}
+
+#[test]
+fn a_shared_volume_group_is_found_without_a_cib() {
+    let (mut root, host) = site();
+    std::fs::remove_file(root.path("etc/crm.conf")).unwrap();
+    root.write("etc/fstab", "/dev/vg/lv /shared gfs2 _netdev 0 0\n");
+    root.write("etc/lvm/backup/vg", "vg {\n\tlock_type = \"dlm\"\n}\n");
+    assert_eq!(refused(&root, &host), [""; 0]);
+    root.write("etc/lvm/lvm.conf", "global {\n\tuse_lvmlockd = 1\n}\n");
+    let verdicts = refused(&root, &host);
+    assert!(
+        verdicts.len() == 3 && verdicts.iter().all(|line| line.contains("a shared volume group")),
+        "{verdicts:?}"
+    );
+}
+
+#[test]
+fn dlm_conf_counts_only_against_the_lock_manager() {
+    let (mut root, host) = site();
+    root.write("etc/dlm/dlm.conf", "post_join_delay=10\n");
+    assert_eq!(refused(&root, &host), [""; 0]);
+    root.write("etc/dlm/dlm.conf", "protocol=sctp\n");
+    let [verdict] = &refused(&root, &host)[..] else { panic!("{:?}", refused(&root, &host)) };
+    assert!(verdict.starts_with("dlm: cannot") && verdict.contains("protocol"), "{verdict}");
 }
