@@ -29,7 +29,7 @@ const STABLE_UPTIME: Duration = Duration::from_secs(10);
 /// within [`STABLE_UPTIME`] of the start.
 const EARLY_CRASHES_MAX: u32 = 10;
 
-/// `PIDFD_THREAD` (Linux 6.9): the pidfd reports the exit of the main thread, even if other threads remain.
+/// `PIDFD_THREAD` (Linux 6.9): on some kernels, the pidfd reports the exit of the main thread while others remain.
 const PIDFD_THREAD: PidfdFlags = PidfdFlags::from_bits_retain(0x80);
 
 /// How long the other threads get to exit after the worker's main thread, before they count as stuck.
@@ -186,11 +186,8 @@ fn serve_worker(
     stuck: &dyn Fn(&[&str]) -> StuckPolicy,
 ) -> io::Result<ExitStatus> {
     let pid = Pid::from_child(child);
-    // Older kernels report only the exit of all threads, so the main thread's state is polled.
-    let (pidfd, interval) = match rustix::process::pidfd_open(pid, PIDFD_THREAD) {
-        Ok(pidfd) => (pidfd, None),
-        Err(_) => (rustix::process::pidfd_open(pid, PidfdFlags::empty())?, Some(&POLL_INTERVAL)),
-    };
+    let pidfd: OwnedFd = rustix::process::pidfd_open(pid, PIDFD_THREAD)
+        .or_else(|_| rustix::process::pidfd_open(pid, PidfdFlags::empty()))?;
     let mut connected = true;
     loop {
         let mut fds = vec![PollFd::new(&pidfd, PollFlags::IN)];
@@ -198,8 +195,9 @@ fn serve_worker(
         if connected {
             fds.push(PollFd::new(socket, PollFlags::IN));
         }
-        rustix::io::retry_on_intr(|| rustix::event::poll(&mut fds, interval))?;
-        let died = !fds[0].revents().is_empty() || interval.is_some() && is_zombie(child);
+        // Many kernels report only the exit of all threads, so the main thread's state is polled too.
+        rustix::io::retry_on_intr(|| rustix::event::poll(&mut fds, Some(&POLL_INTERVAL)))?;
+        let died: bool = !fds[0].revents().is_empty() || is_zombie(child);
         for signal in signals.take_pending()? {
             // If the worker is already dead, that is detected below.
             let _ = rustix::process::pidfd_send_signal(&pidfd, signal);
