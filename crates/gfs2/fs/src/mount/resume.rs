@@ -99,8 +99,8 @@ impl FileSystem {
         core.enable_glocks();
         let is_freezer: bool = core.gate.is_frozen();
         let glocks: &mut GlockTable = core.glocks.get_or_insert_default();
-        let referenced: Vec<u64> = glocks.inherit(&inherited.0, superblock.root_dir.addr.get());
         mappings.into_iter().for_each(|ino| glocks.add_mapping(ino));
+        let referenced: Vec<u64> = glocks.inherit(&inherited.0, superblock.root_dir.addr.get());
         let must_follow: bool = glocks.resume_freeze(is_freezer);
         if must_follow {
             core.gate.close(Closure::Freeze);

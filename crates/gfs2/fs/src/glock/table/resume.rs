@@ -7,18 +7,21 @@ use super::{Glock, GlockTable, PageCacheState};
 use crate::glock::name::{LockKind, LockMode, LockName};
 
 impl GlockTable {
-    /// Enters the previous daemon's glocks. Returns the inodes that the kernel may reference.
+    /// Enters the previous daemon's glocks, after its mappings. Returns the inodes that the kernel may reference.
     pub fn inherit(&mut self, held: &BTreeMap<LockName, LockMode>, root: u64) -> Vec<u64> {
         for (name, mode) in held {
             let is_inode: bool = name.kind == LockKind::Inode;
             let is_referenced: bool = is_inode && held.contains_key(&LockName::iopen(name.number));
             let is_visible: bool = is_referenced || *name == LockName::inode(root);
+            // A mapped file has pages only under EX. Its reads would wait for their own invalidation otherwise.
+            let may_have_pages: bool =
+                is_referenced && (*mode == LockMode::Exclusive || !self.is_mapped(name.number));
             let glock: Glock = Glock {
                 mode: Some(*mode),
                 is_cached_by_kernel: is_inode,
-                page_cache: if is_referenced { PageCacheState::Cached } else { PageCacheState::Empty },
+                page_cache: if may_have_pages { PageCacheState::Cached } else { PageCacheState::Empty },
                 has_unknown_lookups: name.kind == LockKind::Iopen,
-                has_unknown_pages: is_referenced,
+                has_unknown_pages: may_have_pages,
                 awaits_resends: is_visible && *mode == LockMode::Exclusive,
                 ..Glock::default()
             };
@@ -57,5 +60,22 @@ impl GlockTable {
         glock.holders = u64::from(is_freezer);
         glock.is_changing = glock.mode.is_none();
         glock.is_changing
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_mapped_file_has_no_pages_under_a_shared_glock() {
+        let modes = [(1, LockMode::Shared), (2, LockMode::Shared), (3, LockMode::Exclusive)];
+        let held =
+            modes.map(|(ino, mode)| [(LockName::inode(ino), mode), (LockName::iopen(ino), LockMode::Shared)]);
+        let mut table = GlockTable::default();
+        table.add_mapping(2);
+        table.add_mapping(3);
+        table.inherit(&held.into_iter().flatten().collect(), 100);
+        assert_eq!([1, 2, 3].map(|ino| table.has_cached_pages(LockName::inode(ino))), [true, false, true]);
     }
 }
