@@ -67,6 +67,8 @@ fn a_local_file_system_is_linearizable() {
     Work::prepare(directory.path()).unwrap();
     let kinds = vec![Kind::Mapped, Kind::Log, Kind::Names, Kind::Listing, Kind::Locks];
     let work = Work {
+        until: None,
+        pause_us: 2000,
         top: directory.path().to_owned(),
         worker: 1,
         ms: 500,
