@@ -9,7 +9,7 @@ mod slots;
 mod status;
 mod wire;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_api::dlm::{FileRange, Flags, LockResult, Lvb, Mode, PlockOp, PlockResult};
 use cluster_format::NodeId;
@@ -88,6 +88,13 @@ pub struct Lockspace {
     recovery_sequence: u64,
     /// The id of the latest recovery request that this node sent.
     last_rcom_id: u64,
+    /// All members follow the kernel's rules for a resource that its master has dropped. The first release has
+    /// others.
+    has_kernel_peers: bool,
+    /// The local requests that this node has sent as the resource's directory node. Some are answered.
+    directory_requests: BTreeSet<u32>,
+    /// The resources that the latest scan found unused, and that no request has been for since.
+    idle: BTreeSet<Vec<u8>>,
 }
 
 /// A lock known to this node (`struct dlm_lkb`): a local lock, or the master copy of another node's lock.
@@ -152,7 +159,15 @@ impl Lockspace {
             recovery_status: 0,
             recovery_sequence: 0,
             last_rcom_id: 0,
+            has_kernel_peers: false,
+            directory_requests: BTreeSet::new(),
+            idle: BTreeSet::new(),
         }
+    }
+
+    /// Switches to the kernel's rules for dropped resources and for the recovery of value blocks.
+    pub fn expect_kernel_peers(&mut self) {
+        self.has_kernel_peers = true;
     }
 
     /// The state of a local lock, or `None` if this node has no lock with that id.
@@ -314,27 +329,29 @@ impl Lockspace {
 
     /// Processes a lock message from another member, or queues it during recovery. Invalid messages are
     /// ignored.
-    pub fn receive(&mut self, from: NodeId, message: Message, out: &mut Vec<Effect>) {
+    pub fn receive(&mut self, from: NodeId, mut message: Message, out: &mut Vec<Effect>) {
         if !self.members.contains(&from) {
             return;
         }
         if let Some(recovering) = &mut self.recovering {
             return recovering.deferred.push((from, message));
         }
+        if message.lock.result == wire::KNOWS_OTHER_MASTER {
+            message.lock.result = wire::NOT_THE_MASTER.into();
+        }
         match message.kind {
             MessageKind::Lookup => self.receive_lookup(from, &message, out),
-            MessageKind::Request => self.receive_request(from, &message, out),
+            MessageKind::Request => {
+                self.recreate_for_directory(from, &message.extra);
+                self.receive_request(from, &message, out);
+            }
             MessageKind::Convert | MessageKind::Unlock | MessageKind::Cancel => {
                 self.receive_lock_operation(from, &message, out);
             }
             MessageKind::LookupReply => {
                 self.receive_lookup_reply(message.lock.id.get(), message.lock.node.get() as NodeId, out);
             }
-            MessageKind::Remove => {
-                if self.rsbs.get(&message.extra).is_some_and(|rsb| rsb.is_at(from)) {
-                    self.rsbs.remove(&message.extra);
-                }
-            }
+            MessageKind::Remove => self.receive_remove(from, &message.extra),
             // Orphans are purged on their own node, so there is nothing to do for a remote purge.
             MessageKind::Purge => {}
             _ => self.receive_reply(from, &message, out),

@@ -287,6 +287,10 @@ impl Cluster {
         Self { nodes, is_off: vec![false; count], channels: BTreeMap::new(), blocking: Vec::new() }
     }
 
+    fn expect_kernel_peers(&mut self, has_kernel_peers: bool) {
+        self.nodes.iter_mut().filter(|_| has_kernel_peers).for_each(Lockspace::expect_kernel_peers);
+    }
+
     fn take(&mut self, node: usize, effects: Vec<Effect>) {
         for effect in effects {
             match effect {
@@ -449,14 +453,17 @@ proptest! {
     #[test]
     fn granted_locks_never_conflict_and_no_request_starves(
         steps in prop::collection::vec((0_u8..18, 0_usize..4, 0_usize..64, 0_usize..6), 1..120),
+        has_kernel_peers: bool,
     ) {
         let mut cluster = Cluster::new(4);
+        cluster.expect_kernel_peers(has_kernel_peers);
         let value = [0; LVB_BYTES];
         for (what, node, which, mode) in steps {
             let (mode, mut out) = (Mode::ALL[mode], Vec::new());
             if cluster.is_off[node] {
                 if what == 8 {
                     cluster.join(node);
+                    cluster.expect_kernel_peers(has_kernel_peers);
                 }
                 continue;
             }

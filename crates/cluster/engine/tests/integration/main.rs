@@ -1,6 +1,8 @@
 //! The crate's integration tests, in one binary to save link time.
 
 mod disk_lease;
+mod dlm_controld;
+mod dlm_kernel_rules;
 mod dlm_lockspace;
 mod dlm_manager;
 mod dlm_midcomms;

@@ -1,5 +1,7 @@
 //! The resource directory: finding a resource's master, answering lookups, and dropping unused entries.
 
+use std::collections::BTreeSet;
+
 use cluster_format::NodeId;
 use cluster_format::dlm::{LockState, Message, MessageKind, directory_node, name_hash};
 
@@ -18,18 +20,26 @@ impl Lockspace {
     }
 
     /// Drops resources without locks. For those that this node masters, it notifies their directory nodes.
+    ///
+    /// A kernel ignores that notice while it still finishes an unlock. With kernel peers, a resource is
+    /// therefore dropped only by the second scan that finds it unused.
     pub fn drop_unused_resources(&mut self, out: &mut Vec<Effect>) {
         if !self.is_running() {
             return;
         }
+        self.forget_answered_requests();
+        let was_idle: BTreeSet<Vec<u8>> = std::mem::take(&mut self.idle);
         let (me, members) = (self.me, &self.members);
-        let used: std::collections::BTreeSet<_> = self.locks.values().map(|lkb| &lkb.name).collect();
+        let used: BTreeSet<_> = self.locks.values().map(|lkb| &lkb.name).collect();
         self.rsbs.retain(|name, rsb| {
             let hash = name_hash(name);
             let directory = directory_node(hash, members);
             match rsb.master {
                 Master::At(master) if !used.contains(name) && (master == me || directory != me) => {
                     if master == me && directory != me {
+                        if self.has_kernel_peers && !was_idle.contains(name) {
+                            return self.idle.insert(name.clone());
+                        }
                         let lock = LockState { hash: hash.into(), ..LockState::default() };
                         let message = Message { kind: MessageKind::Remove, lock, extra: name.clone() };
                         out.push(Effect::Send { to: directory, message });
@@ -39,6 +49,31 @@ impl Lockspace {
                 _ => true,
             }
         });
+    }
+
+    /// As the directory node, forgets a resource that its master has dropped. But if this node's own request has
+    /// crossed the notice, a kernel creates the resource again and stays its master.
+    pub(super) fn receive_remove(&mut self, from: NodeId, name: &[u8]) {
+        self.forget_answered_requests();
+        let is_crossed: bool = self.directory_requests.iter().any(|number| self.locks[number].name == name);
+        if !is_crossed && self.rsbs.get(name).is_some_and(|rsb| rsb.is_at(from)) {
+            self.rsbs.remove(name);
+        }
+    }
+
+    /// The master's side of [`receive_remove`](Self::receive_remove). A kernel would repeat a refused request for ever.
+    pub(super) fn recreate_for_directory(&mut self, from: NodeId, name: &[u8]) {
+        if self.has_kernel_peers
+            && !self.rsbs.contains_key(name)
+            && directory_node(name_hash(name), &self.members) == from
+        {
+            self.rsbs.insert(name.to_vec(), Rsb::at(self.me));
+        }
+    }
+
+    fn forget_answered_requests(&mut self) {
+        let is_open = |lkb: &super::Lkb| lkb.awaiting_reply == Some(MessageKind::Request);
+        self.directory_requests.retain(|number| self.locks.get(number).is_some_and(is_open));
     }
 
     /// Routes a new local request to its master, looking the master up first if it is unknown.
@@ -55,6 +90,8 @@ impl Lockspace {
             Master::At(master) if *master == self.me => self.request_locally(number, out),
             Master::At(master) => {
                 let master = *master;
+                self.directory_requests
+                    .extend((self.has_kernel_peers && directory == self.me).then_some(number));
                 self.send_operation_to(master, number, MessageKind::Request, out);
             }
             Master::LookupPending { first, .. } if *first == number => {
@@ -111,8 +148,7 @@ impl Lockspace {
     pub(super) fn retry_lookup(&mut self, number: u32, from: NodeId, out: &mut Vec<Effect>) {
         let name = self.locks[&number].name.clone();
         if directory_node(name_hash(&name), &self.members) == self.me {
-            // That node's `Remove` arrived before this reply. If the directory lists it again, it has looked
-            // the name up since and is about to become the master.
+            // If the directory still lists that node, it is about to become the master or to recreate the resource.
             return self.send_to_master(number, out);
         }
         let mut retries = vec![number];

@@ -47,6 +47,7 @@ impl Lockspace {
     pub(super) fn receive_request(&mut self, from: NodeId, message: &Message, out: &mut Vec<Effect>) {
         let Message { lock, extra: name, .. } = message;
         let kind = MessageKind::RequestReply;
+        self.idle.remove(name);
         let rsb = self.rsbs.get_mut(name).filter(|rsb| rsb.is_at(self.me));
         let (Some(rsb), Some(mode)) = (rsb, mode(lock.requested.get())) else {
             let (remote_id, result) = (lock.id, NOT_THE_MASTER.into());

@@ -54,8 +54,12 @@ pub(super) struct Recovering {
 
 #[derive(Clone, Debug)]
 enum PendingRcom {
-    Names { node: NodeId, after: Vec<u8> },
-    Master(Vec<u8>),
+    Names {
+        node: NodeId,
+        after: Vec<u8>,
+    },
+    /// The resource, and the local locks on it.
+    Master(Vec<u8>, Vec<u32>),
     Lock(u32),
 }
 
@@ -233,7 +237,17 @@ impl Lockspace {
         let used: BTreeSet<_> =
             self.locks.values().filter(|lkb| lkb.remote_id != 0).map(|lkb| &lkb.name).collect();
         let me = self.me;
+        // A master may recreate the resource for such a request, after it has listed its names.
+        let is_open = |lkb: &&Lkb| lkb.awaiting_reply == Some(MessageKind::Request) && !lkb.needs_resend;
+        let requested: BTreeSet<&Vec<u8>> = self
+            .directory_requests
+            .iter()
+            .filter_map(|number| self.locks.get(number))
+            .filter(is_open)
+            .map(|lkb| &lkb.name)
+            .collect();
         self.rsbs.retain(|name, rsb| match rsb.master {
+            Master::At(master) if master != NO_MASTER && requested.contains(name) => true,
             // Masters will report this node's directory entries again. An old entry may be stale, because its
             // `Remove` may have been lost.
             Master::At(master) => {
@@ -272,8 +286,8 @@ impl Lockspace {
                     self.request_names(node, after, out);
                 }
             }
-            (Some(PendingRcom::Master(name)), RcomBody::LookupReply) => {
-                self.recover_locks(&name, result, out)
+            (Some(PendingRcom::Master(name, numbers)), RcomBody::LookupReply) => {
+                self.recover_locks(&name, &numbers, result, out)
             }
             (Some(PendingRcom::Lock(number)), RcomBody::LockReply(record, _)) => {
                 if let Some(lkb) = self.locks.get_mut(&number) {
@@ -338,7 +352,7 @@ impl Lockspace {
                 matches!(message.kind, MessageKind::Lookup | MessageKind::LookupReply | MessageKind::Remove);
             members.contains(from) && !is_directory
         });
-        let (mut names, mut ended) = (BTreeSet::new(), Vec::new());
+        let (mut names, mut ended) = (BTreeMap::<Vec<u8>, Vec<u32>>::new(), Vec::new());
         let masterless =
             self.locks.iter_mut().filter(|(_, lkb)| lkb.remote_id != 0 && !members.contains(&lkb.master));
         for (number, lkb) in masterless {
@@ -370,23 +384,23 @@ impl Lockspace {
                 }
                 _ => {}
             }
-            names.insert(lkb.name.clone());
+            names.entry(lkb.name.clone()).or_default().push(*number);
         }
         for (number, outcome) in ended {
             self.complete(number, outcome, out);
         }
         self.rsbs.retain(|name, rsb| match rsb.master {
-            Master::At(master) => members.contains(&master) || names.contains(name),
+            Master::At(master) => members.contains(&master) || names.contains_key(name),
             Master::LookupPending { .. } => true,
         });
-        for name in names {
+        for (name, numbers) in names {
             let directory = directory_node(name_hash(&name), &self.members);
             if directory == self.me {
                 let master = self.assign_master(&name, self.me);
-                self.recover_locks(&name, master, out);
+                self.recover_locks(&name, &numbers, master, out);
             } else {
                 let body = RcomBody::Lookup { name: name.clone() };
-                self.send_tracked_rcom(directory, PendingRcom::Master(name), body, out);
+                self.send_tracked_rcom(directory, PendingRcom::Master(name, numbers), body, out);
             }
         }
     }
@@ -404,28 +418,24 @@ impl Lockspace {
     }
 
     /// Transfers this node's locks on a resource to the resource's new master.
-    fn recover_locks(&mut self, name: &[u8], master: NodeId, out: &mut Vec<Effect>) {
+    fn recover_locks(&mut self, name: &[u8], numbers: &[u32], master: NodeId, out: &mut Vec<Effect>) {
         if !self.rsbs.get(name).is_some_and(|rsb| rsb.is_at(master)) {
             self.rsbs.insert(name.to_vec(), Rsb::at(master));
         }
-        let members = self.members.clone();
-        let is_masterless = |lkb: &Lkb| {
-            lkb.name == name
-                && lkb.process_copy.is_some()
-                && lkb.remote_id != 0
-                && !members.contains(&lkb.master)
-        };
-        let numbers: Vec<u32> =
-            self.locks.iter().filter(|(_, lkb)| is_masterless(lkb)).map(|(number, _)| *number).collect();
-        for number in numbers {
-            let lkb = self.locks.get_mut(&number).expect("just found");
+        for &number in numbers {
+            let Some(lkb) = self.locks.get_mut(&number).filter(|lkb| lkb.process_copy.is_some()) else {
+                continue;
+            };
             if master == self.me {
                 lkb.remote_id = 0;
                 let lock = lkb.process_copy.take().expect("the lock had a remote master");
                 self.queues_mut(number).insert_recovered(lock);
             } else if let Some(lock) = &lkb.process_copy {
                 let record = RcomLock::new(&message(number, lkb, lock), name);
-                let is_known = lkb.has_lvb && !lock.is_lvb_invalid;
+                // GFS2's control lock relies on the contents of an invalid value block. But the new master would
+                // take a reader's copy for valid.
+                let is_reader: bool = matches!(lock.granted, Some(Mode::Pr | Mode::Cw));
+                let is_known = lkb.has_lvb && (!lock.is_lvb_invalid || self.has_kernel_peers && !is_reader);
                 let value = if is_known { lock.lvb.to_vec() } else { Vec::new() };
                 self.send_tracked_rcom(
                     master,
@@ -443,12 +453,12 @@ impl Lockspace {
         if !self.rsbs.get(&name).is_some_and(|rsb| rsb.is_at(self.me)) {
             self.rsbs.insert(name.clone(), Rsb::at(self.me));
         }
-        let is_known = |(_, lkb): &(&u32, &Lkb)| {
-            lkb.owner == from && lkb.remote_id == record.id.get() && lkb.name == name
-        };
-        if let Some((number, _)) = self.locks.iter().find(is_known) {
+        let is_known =
+            |number: &u32| self.locks.get(number).is_some_and(|lkb| lkb.remote_id == record.id.get());
+        let theirs = self.rsbs[&name].queues.locks().filter(|lock| lock.id.0 == from);
+        if let Some(number) = theirs.map(|lock| lock.id.1).find(is_known) {
             // An interrupted recovery has already transferred this lock.
-            return *number;
+            return number;
         }
         let number = self.allocate_lock_id();
         let has_lvb = !value.is_empty();
@@ -485,7 +495,11 @@ impl Lockspace {
         let recovering = self.recovering.take().expect("the lockspace is recovering");
         self.plocks.resume(out);
         for (from, message) in recovering.deferred {
-            self.receive(from, message, out);
+            match message.kind {
+                // Its sender may not have been the directory node, so the resource is not recreated for it.
+                MessageKind::Request => self.receive_request(from, &message, out),
+                _ => self.receive(from, message, out),
+            }
         }
         let lost: Vec<u32> =
             self.locks.iter().filter(|(_, lkb)| lkb.needs_resend).map(|(number, _)| *number).collect();

@@ -20,6 +20,13 @@ pub(super) const ALTMODE: u32 = 4;
 /// The `m_result` of a node that receives a request but is not the master (`EBADR`).
 pub(super) const NOT_THE_MASTER: i32 = -53;
 
+/// The same from a kernel that has the resource, with another master (`ENOTBLK`).
+pub(super) const KNOWS_OTHER_MASTER: i32 = -15;
+
+/// The queues in `rl_status` (`DLM_LKSTS_…`).
+const GRANTED: i8 = 2;
+const CONVERTING: i8 = 3;
+
 /// The `m_result` code of each result.
 pub(super) const RESULTS: [(LockResult, i32); 7] = [
     (LockResult::Granted, 0),
@@ -34,9 +41,11 @@ pub(super) const RESULTS: [(LockResult, i32); 7] = [
 /// Rebuilds another node's lock from the record that it sent to this node as the new master.
 pub(super) fn lock_from_record(id: LockId, record: &RcomLock, lvb: &[u8]) -> Lock {
     let flags = Flags(record.flags.get());
-    let wanted = mode(record.requested.into());
+    // A kernel's granted lock keeps the mode of a conversion that was refused, or that it will send again.
+    let wanted = mode(record.requested.into()).filter(|_| record.queue != GRANTED);
     Lock {
-        granted: mode(record.granted.into()),
+        // A kernel leaves out the mode of a conversion between PR and CW that the old master has not answered.
+        granted: mode(record.granted.into()).or((record.queue == CONVERTING).then_some(Mode::Cr)),
         requested: wanted,
         lvb: lvb.try_into().unwrap_or_default(),
         lvb_sequence: record.lvb_sequence.get(),
@@ -56,6 +65,9 @@ pub(super) fn reply_message(
     outcome: LockResult,
 ) -> Effect {
     let result = RESULTS.into_iter().find(|(known, _)| *known == outcome).map_or(0, |(_, result)| result);
+    // A kernel logs an error for any other answer to a cancel that came too late.
+    let result: i32 =
+        if (kind, outcome) == (MessageKind::CancelReply, LockResult::NoOp) { 0 } else { result };
     let has_lvb = lkb.has_lvb && !matches!(kind, MessageKind::UnlockReply | MessageKind::CancelReply);
     let extra = if has_lvb { lock.lvb.to_vec() } else { Vec::new() };
     let lock = LockState { result: result.into(), ..message(number, lkb, lock) };

@@ -61,7 +61,9 @@ impl Manager {
     /// because the peer could be a member.
     pub(crate) fn enter_group(&mut self, name: &str) -> bool {
         let may_join: bool = !self.midcomms.values().any(MidcommsNode::is_closing);
-        self.entry_mut(name).group.is_in_group = may_join;
+        let entry: &mut LockspaceEntry = self.entry_mut(name);
+        entry.group.is_in_group = may_join;
+        entry.lockspace.expect_kernel_peers();
         may_join
     }
 
