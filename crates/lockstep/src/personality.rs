@@ -77,6 +77,7 @@ pub const PERSONALITIES: &[Personality] = &[
     row(Group::Cluster, "corosync-cfgtool", cluster_tools::corosync_cfgtool, cluster_tools::cfgtool_command_line).linked("sbin"),
     row(Group::Cluster, "cman_tool", cluster_tools::cman_tool, cluster_tools::cman_tool_command_line).linked("sbin"),
     row(Group::Cluster, "dlm_controld", cluster_node::dlm_controld, cluster_node::dlm_controld_command_line).linked("sbin"),
+    row(Group::Helper, "dlm_stonith", cluster_node::dlm_stonith, cluster_node::dlm_stonith_command_line),
     row(Group::Cluster, "dlm_tool", cluster_tools::dlm_tool, cluster_tools::dlm_tool_command_line).linked("sbin"),
     row(Group::Gfs2, "mkfs.gfs2", gfs2_tools::mkfs_gfs2, gfs2_tools::mkfs_gfs2_command_line).linked("sbin"),
     row(Group::Gfs2, "mount.gfs2", gfs2_mount::mount, gfs2_mount::command_line).linked("sbin"),

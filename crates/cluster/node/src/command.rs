@@ -28,6 +28,9 @@ enum Command {
         /// Take membership and quorum from a running Corosync 3
         #[arg(long)]
         corosync: bool,
+        /// Run the lock manager with dlm_controld's protocol and /etc/dlm/dlm.conf. All nodes must agree in this
+        #[arg(long, requires = "corosync")]
+        dlm_controld: bool,
     },
     /// Confirm that a lost node is powered off. Check first: if it is not, both nodes may write
     ConfirmOff {
@@ -95,8 +98,8 @@ fn exit_status(name: &str, result: Result<(), impl Display>) -> ExitCode {
 /// Runs `lockstep cluster` with the arguments that follow the command name.
 pub fn cluster(args: Vec<OsString>) -> ExitCode {
     match parse(args) {
-        Ok(CommandLine { command: Command::Daemon { corosync } }) => {
-            exit_status("cluster", daemon::run_node(corosync))
+        Ok(CommandLine { command: Command::Daemon { corosync, dlm_controld } }) => {
+            exit_status("cluster", daemon::run_node(corosync, dlm_controld))
         }
         Ok(CommandLine { command: Command::FencePeer }) => {
             fence_peer::run().unwrap_or_else(|why| exit_status("cluster", Err(why)))

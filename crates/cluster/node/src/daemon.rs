@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
-use cluster_conf::{DlmConfError, Settings, Witness, WitnessLocation};
+use cluster_conf::{DLM_CONF, DlmConfError, DlmSettings, Settings, Witness, WitnessLocation};
 use cluster_format::ViewHistory;
 use conf::{FileSystem, Sources};
 use control::{ControlError, Server, readiness};
@@ -80,10 +80,12 @@ pub fn run_witness(root: &Path) -> Result<(), DaemonError> {
 }
 
 /// Runs this node's cluster daemon until it has left the cluster after SIGTERM or SIGINT.
-pub fn run_node(has_corosync: bool) -> Result<(), DaemonError> {
+pub fn run_node(has_corosync: bool, has_dlm_controld: bool) -> Result<(), DaemonError> {
     capabilities::restrict(capabilities::Daemon::Cluster);
     start_log("lockstep-cluster");
     let (settings, codec) = load_settings(Path::new("/"))?;
+    let dlm_settings: Option<DlmSettings> =
+        has_dlm_controld.then(|| DlmSettings::read(&FileSystem, Path::new(DLM_CONF), &[])).transpose()?;
     let (codec, is_real_time) = (Arc::new(codec), settings.is_real_time);
     real_time::lock_memory();
     let disk = match &settings.witness {
@@ -103,7 +105,11 @@ pub fn run_node(has_corosync: bool) -> Result<(), DaemonError> {
     }
     let dlm = {
         let writer = Arc::clone(&node);
-        DlmService::new(node.id(), node.all_addresses(), move || writer.lease_and_evictions())
+        let write_lease = move || writer.lease_and_evictions();
+        match dlm_settings {
+            Some(settings) => DlmService::on_corosync(node.id(), settings, write_lease),
+            None => DlmService::new(node.id(), node.all_addresses(), write_lease),
+        }
     };
     let resources = ResourceService::new(Arc::clone(&node), Arc::clone(&codec), Arc::clone(&dlm))?;
     let coordinator = Coordinator::new(Arc::clone(&node), codec);

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ffi::OsString;
 use std::io::{self, Write};
 use std::os::unix::process::CommandExt;
+use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 
 use cluster_conf::{DlmFenceAgent, DlmFencing};
@@ -24,7 +25,12 @@ pub struct UnfenceError {
 fn spawn(agent: &DlmFenceAgent, last_argument: &str) -> io::Result<Child> {
     let mut path: OsString = std::env::var_os("PATH").unwrap_or_else(|| "/usr/bin".into());
     path.push(":/usr/sbin:/sbin");
-    let mut child: Child = Command::new(&agent.program)
+    // A node without the dlm package has no `dlm_stonith`, and the package's cannot ask the cluster daemon.
+    let is_own: bool = agent.program == "dlm_stonith"
+        && (!Path::new("/usr/sbin/dlm_stonith").exists() || cluster_conf::socket().exists());
+    let mut command: Command = Command::new(if is_own { "/proc/self/exe" } else { &agent.program });
+    let mut child: Child = command
+        .arg0(&agent.program)
         .env("PATH", path)
         .env_remove("NOTIFY_SOCKET")
         .stdin(Stdio::piped())

@@ -1,0 +1,51 @@
+//! dlm.conf.
+
+use cluster_conf::DlmSettings;
+
+fn read(text: &str, overrides: &[(&str, &str)]) -> Result<DlmSettings, String> {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(file.path(), text).unwrap();
+    DlmSettings::read(&conf::FileSystem, file.path(), overrides).map_err(|why| why.to_string())
+}
+
+#[test]
+fn the_command_line_replaces_the_file() {
+    let text = "# a comment\nport = 7\nenable_fencing=0\nprotocol=sctp\nlog_debug\n";
+    let settings = read(text, &[("protocol", "tcp"), ("enable_fencing", "1")]).unwrap();
+    assert_eq!((settings.port, settings.enable_fencing, settings.is_tcp_forced), (7, true, true));
+}
+
+#[test]
+fn what_is_unsupported_or_wrong_is_refused_by_name() {
+    for (line, expected) in [
+        ("protocol=sctp", "protocol=sctp is unsupported"),
+        ("plock_ownership=1", "plock_ownership=1 is unsupported"),
+        ("lockspace data nodir=1", "nodir=1 is unsupported"),
+        ("master data node=1 weight=2", "`master` is unsupported"),
+        ("node id=1 mark=3", "mark=3 is unsupported"),
+        ("enable_fenceing=0", "did you mean `enable_fencing`"),
+        ("port=70000", "from 1 to 65535"),
+        ("connect pdu node=1", "must follow `device pdu`"),
+    ] {
+        let why = read(&format!("\n{line}\n"), &[]).unwrap_err();
+        assert!(why.contains(":2: ") && why.contains(expected), "{why}");
+    }
+}
+
+#[test]
+fn devices_with_one_base_name_are_one_method() {
+    let text = "device pdu:1 a ip=1\nconnect pdu:1 node=1 port=4\n\ndevice pdu:2 b\nconnect pdu:2 node=1\n\n\
+                device san c\nconnect san node=1\nunfence san\n";
+    let fencing = read(text, &[]).unwrap().fencing;
+    let programs = |node| -> Vec<Vec<String>> {
+        fencing
+            .methods(node)
+            .into_iter()
+            .map(|method| method.into_iter().map(|agent| agent.program).collect())
+            .collect()
+    };
+    assert_eq!(programs(1), [vec!["a", "b"], vec!["c"]]);
+    assert_eq!(programs(2), [["dlm_stonith"]]);
+    assert_eq!(fencing.methods(1)[0][0].arguments, ["ip=1", "node=1", "port=4"]);
+    assert_eq!(fencing.unfencing(1)[0].program, "c");
+}

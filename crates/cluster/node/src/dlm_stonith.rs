@@ -1,0 +1,109 @@
+//! `dlm_stonith`: the lock manager's default fence agent, which leaves fencing to the cluster manager.
+
+use std::ffi::{OsString, c_char, c_int, c_void};
+use std::io::Read;
+use std::process::ExitCode;
+use std::ptr;
+use std::time::{Duration, Instant};
+
+use clap::{CommandFactory, Parser};
+use cluster_api::membership::{Reply, Request};
+
+use crate::client::call_daemon;
+use crate::shared_library::{LoadError, find, open};
+
+const TIMEOUT: Duration = Duration::from_secs(300);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const INPUT_BYTES_MAX: u64 = 4096;
+
+/// Have Pacemaker or the cluster daemon fence a node, for dlm_controld
+///
+/// Without -n, the lines node=NODEID and fail_time=SECONDS are read from standard input.
+#[derive(Debug, Parser)]
+#[command(name = "dlm_stonith", no_binary_name = true)]
+struct CommandLine {
+    /// The node's `nodeid`
+    #[arg(short)]
+    node: Option<u32>,
+    /// When the node failed, in seconds since 1970. It is not fenced again if it has been since
+    #[arg(short = 't')]
+    fail_time: Option<i64>,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum StonithError {
+    #[error("invalid input `{0}`: expected node=NODEID, and optionally fail_time=SECONDS")]
+    Input(String),
+    #[error("cannot load Pacemaker's fencing library: {0}")]
+    Library(#[from] LoadError),
+    #[error("Pacemaker could not fence the node: error {0}")]
+    Pacemaker(c_int),
+    #[error("the cluster daemon has not fenced the node; see `crm status`")]
+    ClusterDaemon,
+}
+
+/// The clap definition of `dlm_stonith`, for manual pages and completions.
+pub fn command_line() -> clap::Command {
+    CommandLine::command()
+}
+
+/// Runs `dlm_stonith` with the arguments that follow the command name.
+pub fn dlm_stonith(args: Vec<OsString>) -> ExitCode {
+    let Err(why) = fence(cli::parse(args, 1)) else { return ExitCode::SUCCESS };
+    eprintln!("dlm_stonith: {why}");
+    ExitCode::FAILURE
+}
+
+fn fence(mut line: CommandLine) -> Result<(), StonithError> {
+    let mut input: String = String::new();
+    if line.node.is_none() {
+        let read: std::io::Result<usize> = std::io::stdin().take(INPUT_BYTES_MAX).read_to_string(&mut input);
+        read.map_err(|why| StonithError::Input(why.to_string()))?;
+    }
+    for text in input.lines() {
+        let invalid = || StonithError::Input(text.to_owned());
+        match text.split_once('=') {
+            Some(("node", value)) => line.node = Some(value.parse().map_err(|_| invalid())?),
+            Some(("fail_time", value)) => line.fail_time = Some(value.parse().map_err(|_| invalid())?),
+            _ => return Err(invalid()),
+        }
+    }
+    let node: u32 = line.node.ok_or(StonithError::Input(input))?;
+    if call_daemon(&Request::Status).is_ok() {
+        await_cluster_daemon(node)
+    } else {
+        ask_pacemaker(node, line.fail_time)
+    }
+}
+
+/// The cluster daemon fences a lost node by itself, and has a write lease without it only afterwards.
+fn await_cluster_daemon(node: u32) -> Result<(), StonithError> {
+    let began: Instant = Instant::now();
+    while let (Ok(Reply::Status(status)), true) = (call_daemon(&Request::Status), began.elapsed() < TIMEOUT) {
+        let is_fenced = |other: &cluster_api::membership::NodeStatus| {
+            other.id == node && !other.is_member && other.times.fenced_s >= other.times.lost_s
+        };
+        if status.write_lease_ms.is_some() && status.nodes.iter().any(is_fenced) {
+            return Ok(());
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+    Err(StonithError::ClusterDaemon)
+}
+
+fn ask_pacemaker(node: u32, fail_time: Option<i64>) -> Result<(), StonithError> {
+    // The sonames of Pacemaker 2 and 3.
+    let library: *mut c_void = open(c"libstonithd.so.26").or_else(|_| open(c"libstonithd.so.56"))?;
+    // SAFETY: the types match crm/stonith-ng.h, and both functions take a null name beside a node id.
+    let code: c_int = unsafe {
+        let last_fenced: unsafe extern "C" fn(u32, *const c_char, bool) -> i64 =
+            find(library, c"stonith_api_time")?;
+        let kick: unsafe extern "C" fn(u32, *const c_char, c_int, bool) -> c_int =
+            find(library, c"stonith_api_kick")?;
+        if fail_time.is_some_and(|failed| failed > 0 && last_fenced(node, ptr::null(), false) >= failed) {
+            return Ok(());
+        }
+        kick(node, ptr::null(), TIMEOUT.as_secs() as c_int, false)
+    };
+    if code == 0 { Ok(()) } else { Err(StonithError::Pacemaker(code)) }
+}
