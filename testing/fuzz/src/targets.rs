@@ -2,6 +2,7 @@
 
 mod cluster_beat;
 mod cluster_cib;
+mod cluster_groups;
 mod cluster_locks;
 mod control_frame;
 mod drbd_activity_log;
@@ -52,6 +53,13 @@ pub const TARGETS: &[Target] = &[
         bytes_max: 8192,
         held_bytes_max: 16 << 20,
         run: cluster_cib::run,
+    },
+    Target {
+        name: "cluster-groups",
+        reads: "another node's dlm_controld",
+        bytes_max: 8192,
+        held_bytes_max: 1 << 20,
+        run: cluster_groups::run,
     },
     Target {
         name: "cluster-locks",

@@ -12,6 +12,7 @@ mod daemons;
 mod failures;
 mod file_locks;
 mod job;
+mod lock_manager;
 mod logs;
 mod migration;
 mod mounts;
@@ -106,6 +107,7 @@ const SCENARIOS: &[Scenario<Stage>] = &[
     scenario!("frozen-by-the-kernel", PAIR, |cluster| administration::freeze(cluster, THE_KERNEL, OURS)),
     scenario!("frozen-by-us", PAIR, |cluster| administration::freeze(cluster, OURS, THE_KERNEL)),
     scenario!("plock-ownership-is-refused", PAIR, |cluster| mounts::refused(cluster, THE_KERNEL, OURS)),
+    scenario!("nodir-is-refused", PAIR, |cluster| lock_manager::nodir_refused(cluster, THE_KERNEL, OURS)),
     scenario!("our-worker-is-killed", PAIR, |cluster| daemons::worker_killed(cluster, OURS)),
     scenario!("our-mount-is-upgraded", PAIR, |cluster| daemons::upgraded(cluster, OURS)),
     scenario!(
@@ -122,6 +124,7 @@ const SCENARIOS: &[Scenario<Stage>] = &[
     scenario!("ours-of-three-loses-power", TWO_KERNELS, |cluster| failures::power_cut(cluster, 1)),
     scenario!("a-kernel-of-three-loses-power", TWO_KERNELS, |cluster| failures::power_cut(cluster, 3)),
     scenario!("a-kernel-dies-holding-file-locks", TWO_KERNELS, file_locks::holder_dies),
+    scenario!("failed-fencing-is-acknowledged", TWO_KERNELS, lock_manager::fence_ack),
     scenario!("our-lock-manager-is-killed", TWO_KERNELS, failures::lock_manager_killed),
     scenario!("a-kernel-is-cut-off", TWO_KERNELS, failures::cut_off),
     scenario!("a-kernel-dies-while-recovering", TWO_KERNELS, failures::second_cut),
