@@ -106,6 +106,14 @@ fn recovery_waits_for_a_kernel_that_is_not_ready_or_incompatible() {
 }
 
 #[test]
+fn a_member_that_asks_for_no_names_has_no_directory() {
+    let (mut ours, _) = recovering();
+    rcom(&mut ours, 0x5, status(32, 0));
+    rcom(&mut ours, 0, RcomBody::NamesReply { names: Vec::new(), is_last: true });
+    assert!(ours.incompatibility().unwrap().contains("nodir"));
+}
+
+#[test]
 fn a_recovered_lock_goes_on_the_queue_that_the_kernel_names() {
     let (mut ours, name) = recovering();
     let lock = LockState {

@@ -29,6 +29,9 @@ const NOT_READY: u32 = -3_i32 as u32;
 /// `DLM_LSFL_NODIR`.
 const NO_DIRECTORY: u32 = 1;
 
+const WITHOUT_DIRECTORY: &str =
+    "uses the lockspace without a resource directory (nodir), which is unsupported";
+
 /// Marks a master that has left. No node has this id.
 const NO_MASTER: NodeId = 0;
 
@@ -50,6 +53,8 @@ pub(super) struct Recovering {
     conversions: Vec<(u32, Mode, Flags, Lvb)>,
     /// How a member's lockspace differs from this one. Recovery does not proceed with such a member.
     incompatibility: Option<String>,
+    /// The members that have asked for this node's resource names.
+    directory_nodes: BTreeSet<NodeId>,
 }
 
 #[derive(Clone, Debug)]
@@ -161,6 +166,9 @@ impl Lockspace {
         let is_status = matches!(rcom.body, RcomBody::Status { .. });
         if !is_status && (self.is_running() || !self.members.contains(&from)) {
             return;
+        }
+        if let (RcomBody::Names { .. }, Some(recovering)) = (&rcom.body, &mut self.recovering) {
+            recovering.directory_nodes.insert(from);
         }
         let outcome = |result, body| Rcom {
             result,
@@ -301,7 +309,15 @@ impl Lockspace {
 
     /// Advances lockspace recovery through as many phases as the progress of the other members allows.
     pub(super) fn advance(&mut self, out: &mut Vec<Effect>) {
-        while let Some(Recovering { step: Some(step), reports, pending, .. }) = &mut self.recovering {
+        while let Some(Recovering {
+            step: Some(step),
+            reports,
+            pending,
+            directory_nodes,
+            incompatibility,
+            ..
+        }) = &mut self.recovering
+        {
             if !pending.is_empty() || !self.plocks.is_reclaimed() {
                 return;
             }
@@ -319,6 +335,14 @@ impl Lockspace {
                     self.retry_recovery(out);
                 }
                 return;
+            }
+            // The nodir setting of dlm.conf is in no message. But such a member rebuilds no directory.
+            let has_no_directory = |node: &&NodeId| **node != self.me && !directory_nodes.contains(node);
+            if *step == 1
+                && self.has_kernel_peers
+                && let Some(node) = self.members.iter().find(has_no_directory)
+            {
+                return *incompatibility = Some(format!("node {node} {WITHOUT_DIRECTORY}"));
             }
             if *step == 0 && lowest == self.me {
                 self.slots.assign(self.me, &self.members);
@@ -525,7 +549,7 @@ fn difference(config: &RcomConfig) -> Option<String> {
             config.lvb_bytes
         ))
     } else if config.flags & NO_DIRECTORY != 0 {
-        Some("uses the lockspace without a resource directory (nodir), which is unsupported".to_owned())
+        Some(WITHOUT_DIRECTORY.to_owned())
     } else {
         (config.flags != 0)
             .then(|| format!("uses the lockspace flags {:#x}, which are unsupported", config.flags))
