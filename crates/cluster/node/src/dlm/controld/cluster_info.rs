@@ -52,9 +52,7 @@ impl ClusterInfo {
         Ok(Self {
             name: text("totem.cluster_name")?.ok_or(ClusterInfoError::NoName)?,
             address: *addresses.first().ok_or(ClusterInfoError::NoAddress)?,
-            token: Duration::from_millis(
-                number("runtime.config.totem.token")?.map_or(TOKEN_MS.into(), u64::from),
-            ),
+            token: Duration::from_millis(number("runtime.config.totem.token")?.map_or(TOKEN_MS, u64::from)),
             options: Options {
                 me,
                 is_two_node: nodes.len() == 2 && number("quorum.two_node")?.is_some_and(|value| value != 0),
