@@ -76,7 +76,9 @@ fn a_crashed_primary_is_sent_what_it_acknowledged_and_did_not_flush() {
     disk.superblock.flags =
         MetaFlags::CONSISTENT.with(MetaFlags::WAS_UP_TO_DATE).with(MetaFlags::PRIMARY_IND);
     kill_peer(&mut pair);
-    pair.attach_disk(1, disk);
+    // With the resource's fencing policy, the disk comes back as Consistent, not as UpToDate.
+    let options = DiskOptions { fencing: STONITH, al_extents: 7, ..DiskOptions::default() };
+    pair.command(1, AdminCommand::Attach { volume: 0, disk, options });
     let [peer, local] = [1, 2].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
     let connect_params = ConnectParams::default();
     pair.command(1, AdminCommand::Connect { local, peer, options: net_options(), connect_params });
