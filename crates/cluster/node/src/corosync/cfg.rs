@@ -79,7 +79,7 @@ impl Cfg {
         checked("connecting", unsafe { (functions.initialize)(&mut handle, &callback) })?;
         let mut cfg: Self = Self { functions, handle, socket: -1, _one_thread: OneThread::default() };
         // SAFETY: the handle is valid, the out-pointer refers to a live integer, and the type matches
-        // corosync/cfg.h. Corosync before 3.1.3 lacks the function, and asks nobody before it shuts down.
+        // corosync/cfg.h. Corosync before 3.1.3 lacks the function, and shuts down without asking clients.
         unsafe {
             checked("socket", (cfg.functions.fd_get)(handle, &mut cfg.socket))?;
             if let Ok(trackstart) =

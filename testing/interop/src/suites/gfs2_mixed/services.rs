@@ -38,7 +38,7 @@ pub fn stop_dlm(node: &Node) -> anyhow::Result<()> {
     node.run(&format!("{STOP}; stop dlm_controld")).map(drop)
 }
 
-/// Leaves the cluster in an orderly way, so that nobody fences the node, and turns it off.
+/// Leaves the cluster in an orderly way, so that the node is not fenced, and powers it off.
 pub fn shut_down(node: &Node) -> anyhow::Result<()> {
     stop_dlm(node)?;
     node.run(&format!("{STOP}; stop corosync"))?;

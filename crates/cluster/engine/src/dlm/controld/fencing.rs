@@ -31,7 +31,7 @@ pub(super) struct Fencing {
     unseen: BTreeSet<NodeId>,
     /// The latest failure of each node.
     failures: BTreeMap<NodeId, Failure>,
-    /// The nodes whose daemons left cleanly and have not returned. Nobody fences them.
+    /// The nodes whose daemons left cleanly and have not returned. They are not fenced.
     left: BTreeSet<NodeId>,
     /// Older members may be fencing a node that this one has never seen (`fence_in_progress_unknown`).
     is_unknown: bool,

@@ -190,7 +190,7 @@ impl LockspaceGroup {
     /// What this node has to wait for before it agrees to start.
     fn obstacle(&self, options: &Options, cluster: &Cluster, daemon: &DaemonGroup) -> Wait {
         // A daemon that has died is killed with its Corosync, so a later ring also shows that the daemon
-        // group has seen the failure. Without a failure there, nobody fences the node.
+        // group has seen the failure. Without a failure there, the node is not fenced.
         let is_unseen = |(node, ring): (&NodeId, &u64)| {
             let is_pending: bool = daemon.has_member(*node) && *ring == cluster.ring();
             is_pending || daemon.fencing().has_left_unfenced(*node)

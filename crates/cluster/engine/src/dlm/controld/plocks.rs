@@ -203,8 +203,8 @@ impl Plocks {
         self.send(Pending { client, number: Some(number), request, is_cancelled: false });
     }
 
-    /// `dlm_controld` 4.2 cannot cancel a request. But a `Close` of an offset that nobody can lock removes the
-    /// owner's waiting requests, and none of its locks.
+    /// `dlm_controld` 4.2 cannot cancel a request. But a `Close` of an offset that no process can lock removes
+    /// the owner's waiting requests, and none of its locks.
     fn cancel(&mut self, client: ClientId, number: u64) {
         let is_meant = |pending: &&mut Pending| {
             (pending.client, pending.number, pending.request.operation)
