@@ -141,10 +141,25 @@ pub fn now_ns() -> u64 {
 /// # Panics
 /// If the caller is not a task.
 pub fn spawn(name: &str, work: impl FnOnce() + 'static) {
-    state::with(|state| {
-        let process: Process = state.current_process().expect("only a task starts another");
-        state.add_task(process, name, task::new(work));
-    });
+    let process: Process = current_process();
+    state::with(|state| state.add_task(process, name, task::new(work)));
+}
+
+/// The calling task's process.
+///
+/// # Panics
+/// If the caller is not a task.
+pub fn current_process() -> Process {
+    state::with(|state| state.current_process()).expect("only a task has a process")
+}
+
+/// Runs `work` as if in a new thread of `process`, and waits for it. Unlike a task, it may borrow from the caller.
+/// Returns `None` if `process` is killed meanwhile. Kill `process` before the caller's own.
+///
+/// # Panics
+/// If the caller is not a task.
+pub fn run_in<T>(process: Process, work: impl FnOnce() -> T) -> Option<T> {
+    task::visit(process, work)
 }
 
 /// A condition variable without a mutex, for the simulation's own state. It needs none, because a task is

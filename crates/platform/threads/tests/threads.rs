@@ -121,3 +121,24 @@ fn a_panic_is_reported_with_the_name_of_its_task() {
     scheduler.start("node", 1000, || threads::spawn_named("worker", || panic!("broken")).unwrap());
     assert_eq!(run_until(&scheduler, SECOND), Err("node/worker panics: broken".to_owned()));
 }
+
+#[test]
+fn a_task_survives_the_process_in_which_it_runs_something() {
+    let scheduler = scheduler(0);
+    let results = Rc::new(RefCell::new(Vec::new()));
+    let (server, own) = (scheduler.start("server", 1000, || ()), Rc::clone(&results));
+    scheduler.start("client", 1000, move || {
+        OWN.set(7);
+        for seconds in [1, 100] {
+            let result = simulation::run_in(server, || {
+                threads::sleep(Duration::from_secs(seconds));
+                OWN.replace(8)
+            });
+            own.borrow_mut().push((result, OWN.get()));
+        }
+    });
+    run_until(&scheduler, 2 * SECOND).unwrap();
+    scheduler.kill(server);
+    run_until(&scheduler, 3 * SECOND).unwrap();
+    assert_eq!(*results.borrow(), [(Some(0), 7), (None, 7)]);
+}

@@ -79,6 +79,18 @@ pub(super) struct Task {
     locals: Vec<(usize, Rc<dyn Any>)>,
 }
 
+/// What makes a task one thread of one process. The caller drops it, as it does a `Task`.
+pub(super) struct Identity {
+    process: Process,
+    locals: Vec<(usize, Rc<dyn Any>)>,
+}
+
+impl Identity {
+    pub(super) fn new(process: Process) -> Self {
+        Self { process, locals: Vec::new() }
+    }
+}
+
 /// Invariant: a task is in a list of waiters exactly while its `wait` is a mutex or a condition variable.
 pub(crate) struct State {
     now_ns: u64,
@@ -171,6 +183,15 @@ impl State {
 
     pub(super) fn current_process(&self) -> Option<Process> {
         Some(self.tasks[self.current?.0].as_ref()?.process)
+    }
+
+    /// Gives the running task another identity, and returns its previous one.
+    pub(super) fn replace_identity(&mut self, new: Identity) -> Identity {
+        let task: &mut Task = self.task(self.current.expect("a task is running"));
+        Identity {
+            process: std::mem::replace(&mut task.process, new.process),
+            locals: std::mem::replace(&mut task.locals, new.locals),
+        }
     }
 
     fn clock_permille(&self) -> u64 {

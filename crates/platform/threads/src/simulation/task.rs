@@ -10,7 +10,8 @@ use std::time::Duration;
 use corosensei::stack::DefaultStack;
 use corosensei::{Coroutine, CoroutineResult, Yielder};
 
-use super::state::{self, TaskId, Wait};
+use super::Process;
+use super::state::{self, Identity, TaskId, Wait};
 
 /// The address space for one task's stack. Only the pages in use take memory.
 const STACK_BYTES: usize = 1 << 20;
@@ -62,6 +63,22 @@ pub(super) fn new(work: impl FnOnce() + 'static) -> Body {
             _ => Step::Ended,
         }
     })
+}
+
+/// Runs `work` with the running task as a member of `process`. Returns `None` if that is killed.
+pub(super) fn visit<T>(process: Process, work: impl FnOnce() -> T) -> Option<T> {
+    let own: Identity = state::with(|state| state.replace_identity(Identity::new(process)));
+    let result: std::thread::Result<T> = catch_unwind(AssertUnwindSafe(work));
+    drop(state::with(|state| state.replace_identity(own)));
+    match result {
+        Ok(value) => Some(value),
+        Err(cause) if cause.is::<Killed>() => {
+            // The task must not continue before the rest of the process has been killed.
+            block(Wait::Processor, Some(Duration::ZERO));
+            None
+        }
+        Err(cause) => resume_unwind(cause),
+    }
 }
 
 fn message_of(cause: &dyn Any) -> String {
