@@ -33,6 +33,11 @@ pub trait HandoverStore: Send + Sync {
 
     fn entries(&self) -> Vec<(HandoverKey, u64)>;
 
+    /// Whether a daemon has begun or executed the WRITE with this ID, without having answered it.
+    fn has_write(&self, request: u64) -> bool {
+        self.get(HandoverKey::WriteOffset(request)).or(self.get(HandoverKey::Written(request))).is_some()
+    }
+
     /// The lowest of the IDs that the current daemon may hand out. It exceeds all those of earlier daemons.
     fn first_id(&self) -> u64 {
         (self.get(HandoverKey::Restarts).unwrap_or(0) << 44) + 1

@@ -20,10 +20,11 @@ use fuse::abi::{
 };
 use fuse::{Answer, Call, Device, Errno, MountFlags, Notifier, Operation, Request};
 use gfs2_fs::{
-    Attributes, Error, FileSystem, FileType, HandoverKey, HandoverStore, LockDlm, Timestamp, for_request,
-    ignoring_quota_limits,
+    Attributes, Delivery, Error, FileSystem, FileType, HandoverKey, HandoverStore, LockDlm, Resends,
+    Timestamp, for_request, ignoring_quota_limits,
 };
 use rustc_hash::FxHashSet;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use supervisor::mount::Traffic;
 
 use crate::attributes::{CACHE_TIMEOUT, attr, decode_device};
@@ -31,7 +32,6 @@ use crate::dentry_names::DentryNames;
 use crate::handover_table::HandoverTable;
 use crate::kernel_cache::can_expire_dentries;
 use crate::low_space::LowSpace;
-use crate::resends::Resends;
 use crate::{attributes, caller, privileges};
 
 type Outcome = Result<Answer, Errno>;
@@ -71,7 +71,7 @@ pub struct Handler {
     completed: FxHashSet<u64>,
     shared: Option<SharedState>,
     pub is_restartable: bool,
-    pub resends: Resends,
+    resends: Resends,
     /// Other nodes may have the file system mounted.
     is_shared: bool,
     /// The kernel may cache directory entries, because they never go stale or can be expired.
@@ -127,7 +127,8 @@ impl Handler {
     /// Waits until the previous worker's unanswered requests on the FUSE connection `device` are answered, and then
     /// lets other nodes have their inodes.
     pub fn finish_resends(&self, device: &OwnedFd, inherited: Vec<(HandoverKey, u64)>) {
-        self.resends.wait(device);
+        self.resends
+            .wait(|| poll(&mut [PollFd::new(device, PollFlags::IN)], Some(&Timespec::default())) != Ok(0));
         self.fs.end_resends();
         // These remain if the previous worker exited just after its reply.
         let writes = inherited
@@ -189,7 +190,7 @@ impl Handler {
             request.operation,
             Operation::Setlkw(_) | Operation::Forget(_) | Operation::BatchForget(_) | Operation::Interrupt(_)
         );
-        let _resend = is_ordered.then(|| self.resends.begin(request.unique.is_resent()));
+        let _resend = is_ordered.then(|| self.resends.begin(self.delivery(&request)));
         if let Operation::Read(read) = request.operation {
             let (ino, ReadIn { offset, size, read_flags, .. }) = (self.ino(request.node), *read);
             // Direct reads carry a lock owner; reads that fill the page cache do not.
@@ -241,14 +242,21 @@ impl Handler {
     }
 
     fn answer_once(&self, request: &Request<'_>) -> Outcome {
-        if !is_non_idempotent(&request.operation) {
-            return self.answer(request);
+        match is_non_idempotent(&request.operation) {
+            true if self.delivery(request) == Delivery::Begun => self.replay_reply(request),
+            false if !self.is_shared => self.answer(request),
+            // On a shared mount, no other node may write between two executions of any request.
+            _ => for_request(request.unique.number(), || self.answer(request)),
         }
-        let number = request.unique.number();
-        if request.unique.is_resent() && self.completed.contains(&number) {
-            self.replay_reply(request)
-        } else {
-            for_request(number, || self.answer(request))
+    }
+
+    fn delivery(&self, request: &Request<'_>) -> Delivery {
+        let number: u64 = request.unique.number();
+        let is_write = || self.shared.as_ref().is_some_and(|shared| shared.handover.has_write(number));
+        match request.unique.is_resent() {
+            false => Delivery::New,
+            true if self.completed.contains(&number) || is_write() => Delivery::Begun,
+            true => Delivery::Resent,
         }
     }
 

@@ -20,7 +20,6 @@ mod options;
 mod privileges;
 mod remount;
 mod report;
-mod resends;
 mod start;
 mod worker;
 

@@ -9,6 +9,7 @@ use crate::error::Error;
 use crate::file_system::FileSystem;
 use crate::glock::holder::GlockHolders;
 use crate::glock::name::LockMode;
+use crate::handover::{HandoverKey, HandoverStore};
 use crate::inode::attributes::Attributes;
 use crate::inode::file::{ReadSegment, Seek};
 use crate::inode::io_lock::IoGuard;
@@ -124,11 +125,36 @@ impl FileSystem {
         self.append_reporting(ino, payload, |_| {})
     }
 
-    /// Like `append`, but passes the offset to `report` before anything is written.
+    /// Executes the WRITE with the ID `request`, or completes it if a previous daemon began it. Appends if `offset`
+    /// is `None`, and returns the offset. Remove `HandoverKey::Written` after the reply, and hold a `ReplyGuard`
+    /// so that no other node changes the file before the outcome is recorded.
     ///
     /// # Errors
     /// ENOSPC, EDQUOT, EFBIG or EPERM, in which case nothing was written.
-    pub fn append_reporting(&self, ino: u64, payload: &[u8], report: impl FnOnce(u64)) -> Result<u64, Error> {
+    pub fn write_once(
+        &self,
+        (request, handover): (u64, &dyn HandoverStore),
+        ino: u64,
+        offset: Option<u64>,
+        payload: &[u8],
+    ) -> Result<u64, Error> {
+        if let Some(offset) = handover.get(HandoverKey::Written(request)) {
+            return Ok(offset);
+        }
+        let begun: HandoverKey = HandoverKey::WriteOffset(request);
+        let written: Result<u64, Error> = match offset.or_else(|| handover.get(begun)) {
+            Some(offset) => self.write(ino, offset, payload).map(|()| offset),
+            None => self.append_reporting(ino, payload, |offset| handover.set(begun, offset)),
+        };
+        if let Ok(offset) = written {
+            handover.set(HandoverKey::Written(request), offset);
+        }
+        handover.remove(begun);
+        written
+    }
+
+    /// Like `append`, but passes the offset to `report` before anything is written.
+    fn append_reporting(&self, ino: u64, payload: &[u8], report: impl FnOnce(u64)) -> Result<u64, Error> {
         let _guard = self.lock_inode_for_write(ino)?;
         let end = self.attributes(ino)?.size;
         report(end);

@@ -5,6 +5,8 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Mutex, PoisonError};
 
+use threads::thread_local;
+
 /// Number of request IDs that fit into one 4 KiB page of the redo log.
 pub(super) const THREAD_SLOTS: usize = 4096 / size_of::<u64>();
 
@@ -45,5 +47,8 @@ pub fn for_request<T>(request: u64, operations: impl FnOnce() -> T) -> T {
 /// Returns the ID of the FUSE request that this thread is executing, or 0 if there is none, and the index of
 /// the redo log slot in which this thread stores that ID.
 pub(super) fn current_request() -> (u64, u64) {
-    (REQUEST.get(), THREAD_SLOT.with(|slot| slot.0 as u64))
+    match REQUEST.get() {
+        0 => (0, 0),
+        request => (request, THREAD_SLOT.with(|slot| slot.0 as u64)),
+    }
 }

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use fuse::abi::{FOPEN_DIRECT_IO, FOPEN_KEEP_CACHE, FallocateIn, LseekIn, OpenOut, WriteIn};
 use fuse::{Answer, Call, Errno, MountFlags, Operation};
-use gfs2_fs::{Error, Flags, HandoverKey, HandoverStore, ReplyGuard, Seek};
+use gfs2_fs::{Error, Flags, HandoverKey, HandoverStore, ReplyGuard, Seek, for_request};
 
 use super::{Handler, Outcome, errno_of};
 use crate::handover_table::HandoverTable;
@@ -107,25 +107,13 @@ impl Handler {
         number: u64,
         handover: &HandoverTable,
     ) -> Result<u64, Error> {
-        if let Some(offset) = handover.get(HandoverKey::Written(number)) {
-            return Ok(offset);
-        }
-        // Keeps other nodes from the file until the outcome is recorded.
         let _guard: ReplyGuard<'_> = self.fs.begin_reply();
-        self.drop_privileges(ino, write)?;
-        let begun: HandoverKey = HandoverKey::WriteOffset(number);
-        // An append ignores the kernel's offset: another node may have extended the file since.
-        let offset: Option<u64> =
-            if write.flags & libc::O_APPEND as u32 == 0 { Some(write.offset) } else { handover.get(begun) };
-        let written: Result<u64, Error> = match offset {
-            Some(offset) => self.fs.write(ino, offset, bytes).map(|()| offset),
-            None => self.fs.append_reporting(ino, bytes, |offset| handover.set(begun, offset)),
-        };
-        if let Ok(offset) = written {
-            handover.set(HandoverKey::Written(number), offset);
+        if !handover.has_write(number) {
+            self.drop_privileges(ino, write)?;
         }
-        handover.remove(begun);
-        written
+        // An append ignores the kernel's offset: another node may have extended the file since.
+        let offset: Option<u64> = (write.flags & libc::O_APPEND as u32 == 0).then_some(write.offset);
+        for_request(number, || self.fs.write_once((number, handover), ino, offset, bytes))
     }
 
     pub(super) fn drop_privileges(&self, ino: u64, write: &WriteIn) -> Result<(), Error> {

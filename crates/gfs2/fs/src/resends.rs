@@ -1,0 +1,72 @@
+//! Finds out when a restarted daemon has answered the requests that its predecessor left unanswered.
+
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicBool, AtomicU32};
+use std::time::Duration;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// How often to poll for a resent request that no predecessor has begun. One that takes longer is waiting for
+/// another node, which may be waiting for this one.
+const POLLS_MAX: u32 = 100;
+
+/// What has happened to a request before this daemon read it.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Delivery {
+    New,
+    /// A previous daemon has read the request, but has changed nothing for it.
+    Resent,
+    /// A previous daemon has executed all or part of the request, so this daemon has inherited its inodes' glocks.
+    Begun,
+}
+
+/// Counts the resent requests that are in progress. The kernel delivers them before all others.
+#[derive(Debug, Default)]
+pub struct Resends {
+    resent: AtomicU32,
+    begun: AtomicU32,
+    has_seen_new_request: AtomicBool,
+}
+
+/// Counts a resent request as in progress until dropped.
+#[derive(Debug)]
+pub struct ResendGuard<'a>(&'a AtomicU32);
+
+impl Drop for ResendGuard<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, SeqCst);
+    }
+}
+
+impl Resends {
+    /// Records that a request has been read. Drop the result after the reply.
+    pub fn begin(&self, delivery: Delivery) -> Option<ResendGuard<'_>> {
+        let count: &AtomicU32 = match delivery {
+            Delivery::Resent => &self.resent,
+            Delivery::Begun => &self.begun,
+            Delivery::New => {
+                if !self.has_seen_new_request.load(SeqCst) {
+                    self.has_seen_new_request.store(true, SeqCst);
+                }
+                return None;
+            }
+        };
+        count.fetch_add(1, SeqCst);
+        Some(ResendGuard(count))
+    }
+
+    /// Blocks until `FileSystem::end_resends` may be called. `has_requests` returns whether the kernel has queued
+    /// requests that no thread has read.
+    pub fn wait(&self, has_requests: impl Fn() -> bool) {
+        let (mut polls, mut times_idle): (u32, u32) = (0, 0);
+        // Twice in a row, because a thread counts a request only after it has read it.
+        while times_idle < 2 {
+            threads::sleep(POLL_INTERVAL);
+            polls = polls.saturating_add(1);
+            let is_idle: bool = (self.has_seen_new_request.load(SeqCst) || !has_requests())
+                && self.begun.load(SeqCst) == 0
+                && (self.resent.load(SeqCst) == 0 || polls > POLLS_MAX);
+            times_idle = if is_idle { times_idle + 1 } else { 0 };
+        }
+    }
+}
