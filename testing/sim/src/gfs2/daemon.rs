@@ -120,8 +120,9 @@ impl World {
             self.drive_dlm(at, |manager, out| manager.disconnect_client(client, out));
             return self.report_if_changed(at);
         };
-        let (joins, needs_recovery) =
-            (matches!(request, ClientRequest::Join(_)), request == ClientRequest::RequireRecovery);
+        let joins: bool = matches!(request, ClientRequest::Join(_));
+        let needs_recovery: bool =
+            matches!(request, ClientRequest::RequireRecovery | ClientRequest::Resume(_));
         self.drive_dlm(at, |manager, out| manager.handle_request(client, request, out));
         if joins {
             self.report_if_changed(at);

@@ -2,6 +2,7 @@
 //! lease, and the administrator's commands.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use cluster_engine::dlm::{ClientEvent, ClientRequest};
 use threads::simulation::{Signal, now_ns};
@@ -32,6 +33,12 @@ struct State {
     /// The mount was healthy when it closed its end.
     has_left: bool,
     is_killed: bool,
+    /// The number of the mount's servers that have been killed, while its supervisor kept the socket open.
+    restarts: u64,
+    /// The current server has yet to send `Resume`. Until the lock manager has read that request, events go to the
+    /// connection of a dead server.
+    owes_resume: bool,
+    unread_resumes: u64,
     command: Option<Command>,
     /// The mount has done its last calls, and its kernel has forgotten all inodes.
     is_idle: bool,
@@ -58,6 +65,19 @@ pub struct Link {
     pub changed: Signal,
 }
 
+/// One server's access to its mount's link. It keeps the destructors of a killed server from having any effect.
+#[derive(Clone, Debug)]
+pub struct Lifeline {
+    pub link: Arc<Link>,
+    restarts: u64,
+}
+
+impl Lifeline {
+    pub fn is_alive(&self) -> bool {
+        self.link.state.with(|state| !state.is_killed && state.restarts == self.restarts)
+    }
+}
+
 impl Link {
     pub fn new(initiator: Initiator, daemon: u64) -> Self {
         Self {
@@ -69,10 +89,27 @@ impl Link {
         }
     }
 
+    /// The access of the server that is starting.
+    pub fn lifeline(self: &Arc<Self>) -> Lifeline {
+        Lifeline { link: Arc::clone(self), restarts: self.state.with(|state| state.restarts) }
+    }
+
+    /// Cuts off the current server, and drops the events that it has not read.
+    pub fn kill_server(&self) {
+        self.state.with(|state| {
+            state.restarts += 1;
+            state.owes_resume = true;
+            state.events.clear();
+        });
+    }
+
     /// Queues a request for the lock manager. Returns false if the socket is closed at either end.
     pub fn send(&self, request: &ClientRequest) -> bool {
         self.state.with(|state| {
             let is_open: bool = state.is_open();
+            if matches!(request, ClientRequest::Resume(_)) {
+                (state.owes_resume, state.unread_resumes) = (false, state.unread_resumes + 1);
+            }
             state.requests.extend(is_open.then(|| request.clone()));
             is_open
         })
@@ -112,11 +149,19 @@ impl Link {
 
     /// The oldest request that the lock manager has not read.
     pub fn take_request(&self) -> Option<ClientRequest> {
-        self.state.with(|state| state.requests.pop_front())
+        self.state.with(|state| {
+            let request: ClientRequest = state.requests.pop_front()?;
+            state.unread_resumes -= u64::from(matches!(request, ClientRequest::Resume(_)));
+            Some(request)
+        })
     }
 
     pub fn deliver(&self, event: ClientEvent) {
-        self.state.with(|state| state.is_open().then(|| state.events.push_back(event)));
+        self.state.with(|state| {
+            if state.is_open() && !state.owes_resume && state.unread_resumes == 0 {
+                state.events.push_back(event);
+            }
+        });
         self.readable.notify_all();
     }
 

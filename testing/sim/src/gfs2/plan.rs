@@ -19,6 +19,8 @@ pub struct Plan {
     pub options: Options,
     /// The mounts are told that kernel nodes may join, so they recover journals by the kernel's protocol.
     pub has_kernel_peers: bool,
+    /// The mounts keep a redo log, so that their servers can be restarted.
+    pub has_restarts: bool,
     pub timing: Timing,
     /// The longest time that a disk request takes.
     pub disk_ns: u64,
@@ -60,6 +62,7 @@ impl Plan {
             template,
             options,
             has_kernel_peers: rng.chance(50),
+            has_restarts: rng.chance(50),
             timing: Timing {
                 preemptions_permille: rng.pick(&[10, 50, 200]),
                 switch_ns: rng.pick(&[5 * US, 50 * US, 300 * US]),

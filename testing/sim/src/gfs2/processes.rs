@@ -1,15 +1,17 @@
 //! Starts, pauses and ends the mounts' processes, and runs their tasks between the cluster's events.
 
+use std::rc::Rc;
 use std::sync::Arc;
 
 use cluster_engine::dlm::{ClientEvent, ClientRequest};
-use threads::simulation::Process;
+use threads::simulation::{Process, Scheduler};
 use units::Instant;
 
 use super::disk::Initiator;
 use super::link::Link;
+use super::mount::supervisor::Supervisor;
 use super::site::{Notice, Site};
-use super::stack::Event;
+use super::stack::{Event, Stack};
 use super::{World, mount};
 use crate::cluster::world::WorldEvent;
 use crate::rng::Rng;
@@ -18,11 +20,23 @@ use crate::world::{MS, S, US};
 /// The latency of a socket within one machine.
 pub const SOCKET_NS: u64 = 20 * US;
 
-/// A running mount process.
+/// The processes of one mount.
 #[derive(Debug)]
 pub struct Mount {
     pub link: Arc<Link>,
-    process: Process,
+    supervisor: Rc<Supervisor>,
+    applications: Process,
+    /// `None` until the supervisor has replaced a killed server.
+    server: Option<Process>,
+}
+
+impl Mount {
+    /// Ends both processes.
+    pub fn kill(self, scheduler: &Scheduler) {
+        self.link.kill();
+        drop(self.supervisor.detach());
+        self.server.into_iter().chain([self.applications]).for_each(|process| scheduler.kill(process));
+    }
 }
 
 impl World {
@@ -80,21 +94,53 @@ impl World {
         let (own, rng): (Arc<Link>, Rng) = (Arc::clone(&link), Rng::new(self.workload.rng.next(), 31));
         let name: String = format!("mount {} on {at}", link.initiator.mount);
         let permille: u64 = self.machines[at].clock.permille();
-        let process: Process =
-            self.workload.scheduler.start(&name, permille, move || mount::main(&site, &own, rng));
-        self.workload.mounts[at] = Some(Mount { link, process });
+        let supervisor: Rc<Supervisor> = Rc::default();
+        let shared: Rc<Supervisor> = Rc::clone(&supervisor);
+        let applications: Process =
+            self.workload.scheduler.start(&name, permille, move || mount::main(&site, &own, &shared, rng));
+        self.workload.mounts[at] = Some(Mount { link, supervisor, applications, server: None });
+        self.start_server(at);
     }
 
-    /// Ends a node's mount process, if it has one, and schedules the next.
+    pub fn start_server(&mut self, at: usize) {
+        let Stack { mounts, scheduler, site, rng, .. } = &mut self.workload;
+        let Some(Mount { link, supervisor, server, .. }) = &mut mounts[at] else { return };
+        let name: String = format!("server of mount {} on {at}", link.initiator.mount);
+        let (site, link, supervisor): (Arc<Site>, Arc<Link>, Rc<Supervisor>) =
+            (Arc::clone(site), Arc::clone(link), Rc::clone(supervisor));
+        let rng: Rng = Rng::new(rng.next(), 32);
+        let main = move || mount::server::main(&site, &link, &supervisor, rng);
+        *server = Some(scheduler.start(&name, self.machines[at].clock.permille(), main));
+    }
+
+    /// Kills a node's FUSE server. Its supervisor starts another if it can; otherwise the mount ends.
+    pub fn kill_server(&mut self, at: usize) {
+        let Stack { mounts, scheduler, site, rng, .. } = &mut self.workload;
+        let Some(Mount { link, supervisor, server, .. }) = &mut mounts[at] else { return };
+        if !supervisor.is_restartable() || link.is_disconnected() {
+            return self.end_mount(at, false);
+        }
+        let Some(server) = server.take() else { return };
+        site.trace(link, || "loses its server".to_owned());
+        link.kill_server();
+        site.disk.with(|disk| disk.complete_all(at));
+        drop(supervisor.detach());
+        scheduler.kill(server);
+        let (delay, link): (u64, Arc<Link>) =
+            (rng.pick(&[100 * US, 5 * MS, 5 * MS, 300 * MS, 3 * S]), Arc::clone(link));
+        self.schedule(delay, WorldEvent::Workload(Event::Restarts(link)));
+    }
+
+    /// Ends a node's mount, if it has one, and schedules the next.
     pub fn end_mount(&mut self, at: usize, is_clean: bool) {
-        let Some(Mount { link, process }) = self.workload.mounts[at].take() else { return };
+        let Some(mount) = self.workload.mounts[at].take() else { return };
+        let link: Arc<Link> = Arc::clone(&mount.link);
         self.workload.site.trace(&link, || "has ended".to_owned());
         self.workload.failed_mounts += u64::from(!is_clean);
-        link.kill();
         // A process ends only after its disk requests.
         self.workload.site.disk.with(|disk| disk.complete_all(at));
         self.workload.site.history.with(|history| history.end_mount(link.initiator.mount));
-        self.workload.scheduler.kill(process);
+        mount.kill(&self.workload.scheduler);
         if link.close() {
             self.make_readable(link);
         }
@@ -106,7 +152,9 @@ impl World {
     pub fn apply_pauses(&mut self) {
         for at in self.nodes().filter(|at| self.pause_left(*at).is_some()) {
             let Some(mount) = &self.workload.mounts[at] else { continue };
-            self.workload.scheduler.pause(mount.process, self.machines[at].paused_until);
+            for process in mount.server.into_iter().chain([mount.applications]) {
+                self.workload.scheduler.pause(process, self.machines[at].paused_until);
+            }
             self.workload.site.disk.with(|disk| disk.complete_all(at));
         }
     }

@@ -99,7 +99,8 @@ pub fn run(world: &mut World) {
 
 fn inject(world: &mut World) {
     if world.fault.is_none() {
-        let step = world.rng.pick(&STEPS);
+        let restarts: bool = world.workload.site.plan.has_restarts && world.rng.chance(50);
+        let step: Step = if restarts { kill_servers } else { world.rng.pick(&STEPS) };
         step(world);
         world.apply_pauses();
     }
@@ -141,14 +142,19 @@ fn kill_daemon(world: &mut World) {
 /// Cuts a node's power just after one of the next disk writes, which is usually in the middle of a commit, a
 /// checkpoint or a journal's recovery.
 fn cut_writer(world: &mut World) {
+    let at: usize = run_until_write(world);
+    world.power_off(at);
+    let delay: u64 = world.rng.pick(&[10 * MS, S]);
+    world.schedule(delay, WorldEvent::Boots { at });
+}
+
+/// Runs until one of the next disk writes has completed, and returns the node that made it.
+fn run_until_write(world: &mut World) -> usize {
     let bound: u64 = world.rng.pick(&[4, 20]);
     let writes: u64 = world.workload.site.progress().writes + 1 + world.rng.below(bound);
     let token: u64 = world.config.token.as_nanos() as u64;
     world.run_until(token, |world| world.workload.site.progress().writes >= writes);
-    let at: usize = world.workload.site.progress().last_writer;
-    world.power_off(at);
-    let delay: u64 = world.rng.pick(&[10 * MS, S]);
-    world.schedule(delay, WorldEvent::Boots { at });
+    world.workload.site.progress().last_writer
 }
 
 fn random_node(world: &mut World) -> usize {
@@ -159,6 +165,25 @@ fn random_node(world: &mut World) -> usize {
 fn kill_mount(world: &mut World) {
     let at: usize = random_node(world);
     world.end_mount(at, false);
+}
+
+/// Kills a few FUSE servers in a row: often one that has just written, or one that is resuming.
+fn kill_servers(world: &mut World) {
+    let token: u64 = world.config.token.as_nanos() as u64;
+    let mut at: usize = random_node(world);
+    loop {
+        if world.rng.chance(40) {
+            at = run_until_write(world);
+        }
+        world.kill_server(at);
+        if world.rng.chance(50) {
+            return;
+        }
+        if world.rng.chance(30) {
+            at = random_node(world);
+        }
+        run_events(world, token);
+    }
 }
 
 /// Unmounts a random node cleanly. It mounts again later.

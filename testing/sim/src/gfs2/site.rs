@@ -7,6 +7,7 @@ use threads::simulation::now_ns;
 use super::disk::Disk;
 use super::history::History;
 use super::link::Link;
+use super::mount::file_locks::HeldFileLock;
 use super::plan::Plan;
 use super::shared::Shared;
 
@@ -52,6 +53,7 @@ pub struct Site {
     pub progress: Shared<Progress>,
     /// The mount that has frozen the file system.
     pub freezer: Shared<Option<Arc<Link>>>,
+    pub file_locks: Shared<Vec<HeldFileLock>>,
     notices: Shared<Vec<Notice>>,
     is_tracing: bool,
 }
@@ -64,6 +66,7 @@ impl Site {
             history: Shared::default(),
             progress: Shared::default(),
             freezer: Shared::default(),
+            file_locks: Shared::default(),
             notices: Shared::default(),
             is_tracing,
         }

@@ -58,6 +58,8 @@ pub enum Event {
     Readable(Arc<Link>),
     /// The simulated node on machine `at` mounts the file system.
     Mounts { at: usize },
+    /// The supervisor of this mount starts a new server.
+    Restarts(Arc<Link>),
 }
 
 /// The state of the simulated GFS2 workload: each node's lock manager and mount, and the shared disk.
@@ -104,9 +106,8 @@ impl Stack {
 }
 
 impl Drop for Stack {
-    /// The scheduler is about to kill the remaining processes.
     fn drop(&mut self) {
-        self.links().for_each(Link::kill);
+        self.mounts.drain(..).flatten().for_each(|mount| mount.kill(&self.scheduler));
     }
 }
 
@@ -141,7 +142,7 @@ impl Workload for Stack {
 
     fn handle(world: &mut World, event: Event) {
         let at = match &event {
-            Event::Readable(link) => link.initiator.node,
+            Event::Readable(link) | Event::Restarts(link) => link.initiator.node,
             Event::Arrives { to, .. } => *to,
             Event::Disconnected { at, .. }
             | Event::Connect { at, .. }
@@ -174,6 +175,7 @@ impl Workload for Stack {
             }
             Event::Abandons { incarnation, .. } if world.workload.runs(at, incarnation) => world.abandon(at),
             Event::Readable(link) => world.read_socket(&link),
+            Event::Restarts(link) if !link.is_killed() => world.start_server(at),
             Event::Mounts { .. } => world.begin_mount(at),
             _ => {}
         }

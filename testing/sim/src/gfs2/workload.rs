@@ -8,6 +8,7 @@ use gfs2_fs::{FileType, RenameMode};
 use rustix::io::Errno;
 
 use super::cells::CELLS;
+use super::mount::file_locks::FileLock;
 use super::mount::kernel::Inode;
 use super::mount::session::{Outcome, Session};
 use super::site::Progress;
@@ -47,6 +48,7 @@ pub enum Kind {
     SetAttributes,
     SetJournaling,
     SetXattr,
+    Lock,
     Sync,
     SyncCounters,
     SetQuotaLimit,
@@ -56,7 +58,7 @@ pub enum Kind {
 }
 
 /// Each kind, the percentage of runs that have it, and its largest weight in those.
-const KINDS: [(Kind, u64, u64); 27] = [
+const KINDS: [(Kind, u64, u64); 28] = [
     (Kind::Stat, 80, 8),
     (Kind::Read, 100, 8),
     (Kind::ReadPage, 70, 10),
@@ -78,6 +80,7 @@ const KINDS: [(Kind, u64, u64); 27] = [
     (Kind::SetAttributes, 40, 4),
     (Kind::SetJournaling, 20, 3),
     (Kind::SetXattr, 30, 4),
+    (Kind::Lock, 25, 12),
     (Kind::Sync, 80, 8),
     (Kind::SyncCounters, 40, 4),
     (Kind::SetQuotaLimit, 15, 2),
@@ -172,6 +175,7 @@ impl Worker {
             }
             Kind::SetJournaling => session.set_journaling(&self.file()?, self.rng.chance(70)),
             Kind::SetXattr => session.set_xattr(&self.file()?, self.rng.pick(&[0, 1, 1, 9])),
+            Kind::Lock => session.lock_for(&self.file()?, &self.file_lock(), self.duration(&[0, 2, 20, 500])),
             Kind::Sync => session.sync(),
             Kind::SyncCounters => session.sync_counters(),
             Kind::SetQuotaLimit => session.set_quota_limit(self.user(), QUOTA_BASE + self.rng.below(60)),
@@ -191,6 +195,16 @@ impl Worker {
 
     fn duration(&mut self, choices_ms: &[u64]) -> Duration {
         Duration::from_millis(self.rng.pick(choices_ms))
+    }
+
+    fn file_lock(&mut self) -> FileLock {
+        let start: u64 = self.rng.below(3);
+        FileLock {
+            bytes: self.rng.chance(50).then(|| start..start + 1 + self.rng.below(3)),
+            is_exclusive: self.rng.chance(70),
+            waits: self.rng.chance(80),
+            interrupt_after: self.rng.chance(25).then(|| self.duration(&[0, 1, 10])),
+        }
     }
 
     /// A cell, often near the start, where a small file is stuffed into its dinode.
@@ -244,7 +258,7 @@ impl Worker {
 
     fn close_file(&mut self) {
         if !self.open_files.is_empty() {
-            self.session.fs.release_reservation(self.open_files.remove(0).ino);
+            self.session.release(&self.open_files.remove(0));
         }
     }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gfs2_format::rgrp_plan::GROUP_MIB_MIN;
-use gfs2_fs::{QuotaId, Stripe};
+use gfs2_fs::{Error, FileSystem, QuotaId, Stripe};
 use gfs2_tools::make::JOURNAL_MIB_MIN;
 use rustix::io::Errno;
 
@@ -15,8 +15,23 @@ use crate::gfs2::audit;
 const GROWTHS_MAX: u32 = 2;
 
 impl Session {
+    /// Freezes and thaws. One worker of a node does so at a time, since it would otherwise thaw for another.
     pub fn freeze_for(&self, duration: Duration) -> Outcome {
-        self.call(format_args!("freeze"), &[Errno::BUSY], |_| self.fs.freeze())?;
+        if self.is_freezing.replace(true) {
+            return Ok(());
+        }
+        let frozen: Outcome<Option<()>> = self.call(format_args!("freeze"), &[Errno::BUSY], |_| {
+            self.supervisor.command(|server| server.fs.freeze()).transpose()
+        });
+        if frozen == Ok(Some(())) {
+            self.judge_freeze(duration);
+        }
+        let thawed: Outcome = frozen.and_then(|frozen| self.thaw(frozen.is_some()));
+        self.is_freezing.set(false);
+        thawed
+    }
+
+    fn judge_freeze(&self, duration: Duration) {
         if self.link.is_healthy() {
             self.site.freezer.with(|freezer| *freezer = Some(Arc::clone(&self.link)));
             if let Err(damage) = audit::check_frozen(&self.site) {
@@ -25,18 +40,27 @@ impl Session {
         }
         threads::sleep(duration);
         self.site.freezer.with(|freezer| freezer.take_if(|link| Arc::ptr_eq(link, &self.link)));
-        self.call(format_args!("thaw"), &[], |_| self.fs.thaw())
+    }
+
+    /// After a command without a reply, the file system may or may not be frozen.
+    fn thaw(&self, mut is_surely_frozen: bool) -> Outcome {
+        self.call(format_args!("thaw"), &[], |_| {
+            self.repeat(|fs| match (std::mem::take(&mut is_surely_frozen), fs.thaw()) {
+                (false, Err(Error::Refused(Errno::INVAL))) => Ok(()),
+                (_, thawed) => thawed,
+            })
+        })
     }
 
     /// Does what the daemon otherwise does once a minute.
     pub fn sync_counters(&self) -> Outcome {
-        self.call(format_args!("sync_quotas"), &[], |_| self.fs.sync_quotas())?;
-        self.call(format_args!("exchange_statfs"), &[], |_| self.fs.exchange_statfs())
+        self.call(format_args!("sync_quotas"), &[], |_| self.repeat(FileSystem::sync_quotas))?;
+        self.call(format_args!("exchange_statfs"), &[], |_| self.repeat(FileSystem::exchange_statfs))
     }
 
     pub fn set_quota_limit(&self, user: u32, blocks: u64) -> Outcome {
         self.call(format_args!("set_quota_limit({user}, {blocks})"), &[], |_| {
-            self.fs.set_quota_limits(QuotaId::User(user), blocks, 0)
+            self.repeat(|fs| fs.set_quota_limits(QuotaId::User(user), blocks, 0))
         })
     }
 
@@ -51,8 +75,10 @@ impl Session {
         self.site.disk.with(|disk| disk.extend(u64::from(GROUP_MIB_MIN + 1) << 20));
         // Another node may have frozen the file system, or taken the new space.
         let allowed: [Errno; 3] = [Errno::ROFS, Errno::BUSY, Errno::NOSPC];
-        self.call(format_args!("grow"), &allowed, |_| self.fs.grow(Stripe::default()).map(drop))?;
-        self.site.progress.with(|progress| progress.interrupted_grows -= 1);
+        let grown: Option<()> = self.call(format_args!("grow"), &allowed, |_| {
+            self.supervisor.command(|server| server.fs.grow(Stripe::default()).map(drop)).transpose()
+        })?;
+        self.site.progress.with(|progress| progress.interrupted_grows -= u64::from(grown.is_some()));
         Ok(())
     }
 
@@ -63,7 +89,9 @@ impl Session {
         self.site.progress.with(|progress| progress.added_journals += 1);
         let sequence: u64 =
             (u64::from(JOURNAL_MIB_MIN) << 20) / u64::from(self.site.plan.template.block_bytes) - 1;
-        self.call(format_args!("add_journal"), &[], |_| self.fs.add_journal(JOURNAL_MIB_MIN, 1, sequence))
-            .map(drop)
+        self.call(format_args!("add_journal"), &[], |_| {
+            self.supervisor.command(|server| server.fs.add_journal(JOURNAL_MIB_MIN, 1, sequence)).transpose()
+        })
+        .map(drop)
     }
 }

@@ -3,10 +3,11 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use gfs2_fs::Error;
+use gfs2_fs::{Error, FileSystem, HandoverKey};
 
 use super::kernel::{Inode, Version};
 use super::session::{Outcome, Session};
+use super::supervisor::Request;
 use crate::gfs2::cells::{self, CELLS};
 use crate::gfs2::history::{CallId, Object, Seen, Value};
 
@@ -23,7 +24,9 @@ impl Session {
     pub fn read_directly(&self, file: &Inode, cells: Range<u32>) -> Outcome {
         self.call(format_args!("read({file:?}, {cells:?})"), &[], |call| {
             let mut bytes: Vec<u8> = cells::fill(u32::MAX, cells.len() as u32);
-            let length: usize = self.fs.read(file.ino, cells::offset_of(cells.start), &mut bytes)?;
+            let length: usize = self.request(|request| {
+                request.server.fs.read(file.ino, cells::offset_of(cells.start), &mut bytes)
+            })?;
             self.judge(|history| cells::read_data(history, call, file.tag, cells.start, &bytes[..length]));
             if length < bytes.len() {
                 let end: u32 = cells.start + cells::count(length as u64);
@@ -39,31 +42,46 @@ impl Session {
         self.call(format_args!("read_page({file:?}, {first})"), &[], |call| {
             let page: Vec<u8> = match self.kernel.page(file, first.into()) {
                 Some(cached) => cached,
-                None => {
-                    self.request(|| self.kernel.with_busy_page(file, || self.request_page(file, first)))?
-                }
+                None => self.kernel.with_busy_page(file, || {
+                    self.supervisor.request(|request| self.request_page(&request.server.fs, file, first))
+                })?,
             };
             self.judge(|history| cells::read_data(history, call, file.tag, first, &page));
             Ok(first + cells::count(page.len() as u64) > cell)
         })
     }
 
-    fn request_page(&self, file: &Inode, first: u32) -> Result<Vec<u8>, Error> {
+    fn request_page(&self, fs: &FileSystem, file: &Inode, first: u32) -> Result<Vec<u8>, Error> {
         let (since, mut page): (Version, Vec<u8>) =
             (self.kernel.version(), cells::fill(u32::MAX, PAGE_CELLS));
-        let length: usize = self.fs.read_for_page_cache(file.ino, cells::offset_of(first), &mut page)?;
+        let length: usize = fs.read_for_page_cache(file.ino, cells::offset_of(first), &mut page)?;
         page.truncate(length);
         threads::sleep(Duration::ZERO);
         self.kernel.cache_page(file, first.into(), &page, since);
         Ok(page)
     }
 
+    fn request_write(&self, file: &Inode, offset: Option<u64>, bytes: &[u8]) -> Result<u64, Error> {
+        self.request(|Request { server, id, .. }| {
+            server.fs.write_once((*id, &*server.handover), file.ino, offset, bytes)
+        })
+    }
+
     pub fn write(&self, file: &Inode, cells: Range<u32>) -> Outcome {
+        self.write_cells(file, cells, false)
+    }
+
+    fn write_cells(&self, file: &Inode, cells: Range<u32>, is_writeback: bool) -> Outcome {
         let stamp: u32 = self.new_stamp();
         self.call(format_args!("write({file:?}, {cells:?}, {stamp})"), &[], |call| {
             self.announce_write(call, file, cells.clone(), stamp);
             let bytes: Vec<u8> = cells::fill(stamp, cells.len() as u32);
-            self.kernel.change(file, || self.fs.write(file.ino, cells::offset_of(cells.start), &bytes))
+            let request = || self.request_write(file, Some(cells::offset_of(cells.start)), &bytes).map(drop);
+            if is_writeback {
+                self.kernel.write_back(file, request)
+            } else {
+                self.kernel.change(&[file], request)
+            }
         })
     }
 
@@ -72,8 +90,9 @@ impl Session {
         self.call(format_args!("append({file:?}, {length} cells of {stamp})"), &[], |call| {
             // Until the call returns, the data may go anywhere.
             self.announce_write(call, file, 0..CELLS, stamp);
-            let offset: u64 =
-                self.kernel.change(file, || self.fs.append(file.ino, &cells::fill(stamp, length)))?;
+            let offset: u64 = self
+                .kernel
+                .change(&[file], || self.request_write(file, None, &cells::fill(stamp, length)))?;
             let first: u32 = cells::count(offset);
             if first < CELLS {
                 self.judge(|history| history.check(call, (Object::Extent(file.tag), first), Seen::Is(0)));
@@ -86,17 +105,27 @@ impl Session {
 
     /// Changes a cell through a shared mapping. The dirty page is written back after at most `delay`.
     pub fn store(&self, file: &Inode, cell: u32, delay: Duration) -> Outcome {
-        self.call(format_args!("mmap({file:?})"), &[], |_| self.request(|| self.fs.add_mapping(file.ino)))?;
+        let mapping: HandoverKey = self.call(format_args!("mmap({file:?})"), &[], |_| {
+            self.request(|Request { server, .. }| {
+                let mapping: HandoverKey =
+                    HandoverKey::Mapping { ino: file.ino, open_file: self.new_stamp().into() };
+                server.fs.add_mapping(file.ino)?;
+                server.handover.set(mapping, 0);
+                Ok(mapping)
+            })
+        })?;
         let stored: Outcome = self.read_page(file, cell).and_then(|exists| {
             if !exists || self.kernel.page(file, (cell - cell % PAGE_CELLS).into()).is_none() {
                 return Ok(());
             }
             self.kernel.with_busy_page(file, || {
                 self.kernel.wait_for_writeback(delay);
-                self.write(file, cell..cell + 1)
+                self.write_cells(file, cell..cell + 1, true)
             })
         });
-        self.fs.remove_mapping(file.ino);
+        self.request(|Request { server, .. }| {
+            server.handover.remove(mapping).map(|_| server.fs.remove_mapping(file.ino))
+        });
         stored
     }
 
@@ -105,26 +134,21 @@ impl Session {
             self.announce(call, Object::Extent(file.tag), 0..length, Value::Is(1));
             self.announce(call, Object::Extent(file.tag), length..CELLS, Value::Is(0));
             self.announce(call, Object::Data(file.tag), length..CELLS, Value::Is(0));
-            self.request(|| self.kernel.change(file, || self.fs.resize(file.ino, cells::offset_of(length))))
-                .map(drop)
+            self.change(file, |fs| fs.resize(file.ino, cells::offset_of(length))).map(drop)
         })
     }
 
     pub fn punch_hole(&self, file: &Inode, cells: Range<u32>) -> Outcome {
         self.call(format_args!("punch_hole({file:?}, {cells:?})"), &[], |call| {
             self.announce(call, Object::Data(file.tag), cells.clone(), Value::Is(0));
-            self.request(|| {
-                self.kernel.change(file, || self.fs.punch_hole(file.ino, cells::bytes_of(&cells)))
-            })
+            self.change(file, |fs| fs.punch_hole(file.ino, cells::bytes_of(&cells)))
         })
     }
 
     /// Allocates blocks without changing the size or the data.
     pub fn preallocate(&self, file: &Inode, cells: Range<u32>) -> Outcome {
         self.call(format_args!("fallocate({file:?}, {cells:?})"), &[], |_| {
-            self.request(|| {
-                self.kernel.change(file, || self.fs.allocate(file.ino, cells::bytes_of(&cells), true))
-            })
+            self.change(file, |fs| fs.allocate(file.ino, cells::bytes_of(&cells), true))
         })
     }
 }

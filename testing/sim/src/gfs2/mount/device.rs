@@ -8,30 +8,30 @@ use block::Device;
 use threads::simulation::now_ns;
 
 use crate::gfs2::disk::Change;
-use crate::gfs2::link::Link;
+use crate::gfs2::link::Lifeline;
 use crate::gfs2::shared::Shared;
 use crate::gfs2::site::Site;
 use crate::rng::Rng;
 
 pub struct SimulatedDevice {
     site: Arc<Site>,
-    link: Arc<Link>,
+    lifeline: Lifeline,
     rng: Shared<Rng>,
     measured_bytes: Shared<u64>,
 }
 
 impl SimulatedDevice {
-    pub fn new(site: Arc<Site>, link: Arc<Link>, rng: Rng) -> Self {
+    pub fn new(site: Arc<Site>, lifeline: Lifeline, rng: Rng) -> Self {
         let size_bytes: u64 = site.disk.with(|disk| disk.image().size_bytes());
-        Self { site, link, rng: Shared::new(rng), measured_bytes: Shared::new(size_bytes) }
+        Self { site, lifeline, rng: Shared::new(rng), measured_bytes: Shared::new(size_bytes) }
     }
 
     fn begin(&self, what: &str, offset: u64, length: u64) -> io::Result<()> {
-        if self.link.is_killed() {
+        if !self.lifeline.is_alive() {
             return Err(io::Error::other("the process is dead"));
         }
         let block: u64 = offset / u64::from(self.site.plan.template.block_bytes);
-        self.site.trace(&self.link, || format!("{what} {length} bytes in block {block}"));
+        self.site.trace(&self.lifeline.link, || format!("{what} {length} bytes in block {block}"));
         self.site.progress.with(|progress| progress.last_request_ns = now_ns());
         self.site.disk.with(|disk| disk.image().check_range(offset, length))
     }
@@ -44,19 +44,20 @@ impl SimulatedDevice {
         self.begin(what, offset, change.length())?;
         let fail = |when: &str| {
             let block: u64 = offset / u64::from(self.site.plan.template.block_bytes);
-            self.site.fail(&self.link, &format!("{what} block {block} {when}"));
+            self.site.fail(&self.lifeline.link, &format!("{what} block {block} {when}"));
         };
-        if !self.link.may_write() {
+        if !self.lifeline.link.may_write() {
             fail("without a write lease");
         }
-        let number: u64 = self.site.disk.with(|disk| disk.submit(self.link.initiator, offset, change));
+        let number: u64 =
+            self.site.disk.with(|disk| disk.submit(self.lifeline.link.initiator, offset, change));
         self.wait_for_disk();
         if self.site.disk.with(|disk| disk.complete(number)) {
             self.site.progress.with(|progress| {
                 progress.writes += 1;
-                progress.last_writer = self.link.initiator.node;
+                progress.last_writer = self.lifeline.link.initiator.node;
             });
-            if self.link.has_left() {
+            if self.lifeline.link.has_left() {
                 fail("after it has left the lockspace");
             }
             if self.site.freezer.with(|freezer| freezer.as_ref().is_some_and(|link| link.is_healthy())) {
@@ -85,7 +86,7 @@ impl Device for SimulatedDevice {
         if is_late {
             self.wait_for_disk();
         }
-        self.site.disk.with(|disk| disk.read(self.link.initiator, into, offset));
+        self.site.disk.with(|disk| disk.read(self.lifeline.link.initiator, into, offset));
         if !is_late {
             self.wait_for_disk();
         }
@@ -97,13 +98,13 @@ impl Device for SimulatedDevice {
     }
 
     fn flush(&self) -> io::Result<()> {
-        if self.link.is_killed() {
+        if !self.lifeline.is_alive() {
             return Err(io::Error::other("the process is dead"));
         }
-        self.site.trace(&self.link, || "flushes".to_owned());
+        self.site.trace(&self.lifeline.link, || "flushes".to_owned());
         let mark: u64 = self.site.disk.with(|disk| disk.begin_flush());
         self.wait_for_disk();
-        self.site.disk.with(|disk| disk.end_flush(self.link.initiator.node, mark));
+        self.site.disk.with(|disk| disk.end_flush(self.lifeline.link.initiator.node, mark));
         Ok(())
     }
 

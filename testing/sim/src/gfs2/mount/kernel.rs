@@ -38,6 +38,8 @@ struct CachedInode {
     busy_pages: Vec<u64>,
     changed_at: Version,
     running_changes: u32,
+    /// A system call holds the inode's `i_rwsem`.
+    is_locked: bool,
 }
 
 #[derive(Debug, Default)]
@@ -60,6 +62,9 @@ pub struct Kernel {
     has_forgets: Signal,
     /// Notified when a page stops being busy, and when an invalidation starts.
     pages_changed: Signal,
+    /// Changes of one inode wait for each other, as in Linux. Only resending relies on that.
+    locks_inodes: bool,
+    unlocked: Signal,
 }
 
 /// A reference to an inode, which keeps the kernel from forgetting it.
@@ -115,11 +120,17 @@ impl State {
 }
 
 impl Kernel {
-    pub fn new(root: u64) -> Self {
+    pub fn new(root: u64, locks_inodes: bool) -> Self {
         let inodes: BTreeMap<u64, CachedInode> =
             [(root, CachedInode { is_directory: true, ..Default::default() })].into();
         let state: Shared<State> = Shared::new(State { root, inodes, ..State::default() });
-        Self { state, has_forgets: Signal::default(), pages_changed: Signal::default() }
+        Self {
+            state,
+            has_forgets: Signal::default(),
+            pages_changed: Signal::default(),
+            locks_inodes,
+            unlocked: Signal::default(),
+        }
     }
 
     fn with_inode<T>(&self, ino: u64, act: impl FnOnce(&mut CachedInode) -> T) -> T {
@@ -187,8 +198,25 @@ impl Kernel {
         self.state.with(|state| state.dentries.remove(&(directory.ino, name)));
     }
 
-    /// Runs a request that changes an inode.
-    pub fn change<T>(&self, inode: &Inode, request: impl FnOnce() -> T) -> T {
+    /// Runs a system call that changes inodes.
+    pub fn change<T>(&self, inodes: &[&Inode], request: impl FnOnce() -> T) -> T {
+        let mark = |is_locked: bool, running: i32| {
+            for inode in inodes {
+                self.with_inode(inode.ino, |inode| inode.is_locked = is_locked);
+                self.state.with(|state| state.note_change(inode.ino, running));
+            }
+        };
+        self.unlocked
+            .wait_until(|| inodes.iter().all(|inode| !self.with_inode(inode.ino, |inode| inode.is_locked)));
+        mark(self.locks_inodes, 1);
+        let result: T = request();
+        mark(false, -1);
+        self.unlocked.notify_all();
+        result
+    }
+
+    /// Runs the writeback of a page, which does not lock the inode.
+    pub fn write_back<T>(&self, inode: &Inode, request: impl FnOnce() -> T) -> T {
         self.state.with(|state| state.note_change(inode.ino, 1));
         let result: T = request();
         self.state.with(|state| state.note_change(inode.ino, -1));

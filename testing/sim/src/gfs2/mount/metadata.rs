@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use gfs2_fs::{AttributeChanges, Attributes, Error, Flags, Namespace, SetXattrMode};
+use gfs2_fs::{AttributeChanges, Attributes, Error, FileSystem, Flags, Namespace, SetXattrMode};
 use rustix::io::Errno;
 
 use super::kernel::{Inode, Version, tag_of};
@@ -26,7 +26,9 @@ impl Session {
         self.call(format_args!("stat({inode:?})"), &[], |call| {
             let attributes: Attributes = match self.kernel.attributes(inode) {
                 Some(cached) => cached,
-                None => self.request(|| self.request_attributes(inode))?,
+                None => {
+                    self.supervisor.request(|request| self.request_attributes(&request.server.fs, inode))?
+                }
             };
             self.judge_identity(inode, &attributes);
             if !inode.is_directory {
@@ -38,10 +40,10 @@ impl Session {
         })
     }
 
-    fn request_attributes(&self, inode: &Inode) -> Result<Attributes, Error> {
+    fn request_attributes(&self, fs: &FileSystem, inode: &Inode) -> Result<Attributes, Error> {
         let since: Version = self.kernel.version();
-        let attributes: Attributes = self.fs.attributes(inode.ino)?;
-        if self.fs.is_reply_cacheable() {
+        let attributes: Attributes = fs.attributes(inode.ino)?;
+        if fs.is_reply_cacheable() {
             threads::sleep(Duration::ZERO);
             self.kernel.cache_attributes(&attributes, since);
         }
@@ -51,7 +53,7 @@ impl Session {
     /// Does what the daemon does when a file is opened for reading.
     pub fn update_atime(&self, inode: &Inode) -> Outcome<bool> {
         self.call(format_args!("open({inode:?})"), &[], |_| {
-            self.request(|| self.fs.update_atime(inode.ino, false))
+            self.request(|request| request.server.fs.update_atime(inode.ino, false))
         })
     }
 
@@ -62,7 +64,7 @@ impl Session {
             AttributeChanges { mode: Some(mode), uid: owner, gid: owner, ..AttributeChanges::default() };
         self.call(format_args!("setattr({file:?}, mode {mode}, owner {owner:?})"), &[], |call| {
             self.announce(call, Object::Mode(file.tag), 0..1, Value::Is(mode));
-            self.request(|| self.kernel.change(file, || self.fs.set_attributes(file.ino, &changes))).map(drop)
+            self.change(file, |fs| fs.set_attributes(file.ino, &changes)).map(drop)
         })
     }
 
@@ -70,7 +72,7 @@ impl Session {
     pub fn set_journaling(&self, file: &Inode, is_on: bool) -> Outcome {
         let wanted: Flags = if is_on { Flags::JDATA } else { Flags::default() };
         self.call(format_args!("chattr({file:?}, journaled: {is_on})"), &[], |_| {
-            self.request(|| self.fs.set_flags(file.ino, wanted, Flags::JDATA))
+            self.request(|request| request.server.fs.set_flags(file.ino, wanted, Flags::JDATA))
         })
     }
 
@@ -80,16 +82,17 @@ impl Session {
         self.call(format_args!("setxattr({inode:?}, {length} cells of {stamp})"), &[Errno::NODATA], |call| {
             self.announce(call, Object::Xattr(inode.tag), 0..1, Value::Is(stamp));
             let value: Vec<u8> = cells::fill(stamp, length);
-            self.request(|| match length {
-                0 => self.fs.remove_xattr(inode.ino, Namespace::User, XATTR_NAME),
-                _ => self.fs.set_xattr(inode.ino, Namespace::User, XATTR_NAME, &value, SetXattrMode::Any),
+            self.change_once(&[inode], |fs| match length {
+                0 => fs.remove_xattr(inode.ino, Namespace::User, XATTR_NAME),
+                _ => fs.set_xattr(inode.ino, Namespace::User, XATTR_NAME, &value, SetXattrMode::Any),
             })
         })
     }
 
     pub fn get_xattr(&self, inode: &Inode) -> Outcome {
         self.call(format_args!("getxattr({inode:?})"), &[], |call| {
-            let value: Vec<u8> = match self.request(|| self.fs.xattr(inode.ino, Namespace::User, XATTR_NAME))
+            let value: Vec<u8> = match self
+                .request(|request| request.server.fs.xattr(inode.ino, Namespace::User, XATTR_NAME))
             {
                 Err(Error::Refused(Errno::NODATA)) => cells::fill(0, 1),
                 value => value?,

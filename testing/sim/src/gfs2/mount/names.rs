@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use gfs2_fs::{Attributes, DirectoryEntry, Error, FileType, NewInode, RenameMode};
+use gfs2_fs::{Attributes, Delivery, DirectoryEntry, Error, FileSystem, FileType, NewInode, RenameMode};
 use rustix::io::Errno;
 
 use super::kernel::{Inode, Version, tag_of};
@@ -18,6 +18,14 @@ const READDIR_BATCH: usize = 4;
 
 fn register((directory, name): Name<'_>) -> Register {
     (Object::Entries(directory.tag), name)
+}
+
+/// Counts the lookups of a reply that is about to be sent, and returns whether it is cacheable.
+fn count_lookups<'a>(fs: &FileSystem, inodes: impl IntoIterator<Item = &'a Attributes>) -> bool {
+    inodes.into_iter().for_each(|inode| fs.inc_lookup_count(inode.ino));
+    let is_cacheable: bool = fs.is_reply_cacheable();
+    threads::sleep(Duration::ZERO);
+    is_cacheable
 }
 
 impl Session {
@@ -45,20 +53,52 @@ impl Session {
         }
     }
 
-    /// Runs a request that changes a name.
-    fn change_name<T>(&self, (directory, name): Name<'_>, request: impl FnOnce() -> T) -> T {
-        self.kernel.drop_dentry(directory, name);
-        self.kernel.change(directory, request)
+    /// Sends a request that makes a name, and that must be executed only once.
+    fn make_name(
+        &self,
+        at: Name<'_>,
+        make: impl Fn(&FileSystem, &[u8]) -> Result<Attributes, Error>,
+    ) -> Result<Inode, Error> {
+        let ((directory, name), since): (Name<'_>, Version) = (at, self.kernel.version());
+        self.kernel.change(&[directory], || {
+            self.kernel.drop_dentry(directory, name);
+            self.supervisor.request(|request| {
+                let (fs, name): (&FileSystem, Vec<u8>) = (&request.server.fs, self.site.plan.name(name));
+                let made: Attributes = match request.delivery {
+                    Delivery::Begun => fs.lookup(directory.ino, &name)?,
+                    _ => make(fs, &name)?,
+                };
+                Ok(self.enter(at, &made, count_lookups(fs, [&made]).then_some(since)))
+            })
+        })
     }
 
-    /// Enters the inode of a reply into the kernel's caches.
-    fn enter(&self, (directory, name): Name<'_>, attributes: &Attributes, since: Version) -> Inode {
-        self.fs.inc_lookup_count(attributes.ino);
-        let is_cacheable: bool = self.fs.is_reply_cacheable();
-        threads::sleep(Duration::ZERO);
+    /// Sends a request that removes or replaces `names`, of which the last led to `victim`. `remove` returns the
+    /// inode that has lost its last link.
+    fn remove_name(
+        &self,
+        names: &[Name<'_>],
+        victim: Option<&Inode>,
+        remove: impl Fn(&FileSystem) -> Result<Option<u64>, Error>,
+    ) -> Result<(), Error> {
+        let directories: Vec<&Inode> = names.iter().map(|(directory, _)| *directory).collect();
+        let drop_dentries =
+            || names.iter().for_each(|(directory, name)| self.kernel.drop_dentry(directory, *name));
+        self.change_once(&directories, |fs| {
+            drop_dentries();
+            if let Some(ino) = remove(fs)? {
+                fs.add_unlinked(ino);
+                victim.into_iter().for_each(|victim| self.kernel.mark_unlinked(victim));
+            }
+            Ok(())
+        })
+    }
+
+    /// Enters the inode of a reply into the kernel's caches. `since` is `None` if the reply is not cacheable.
+    fn enter(&self, (directory, name): Name<'_>, attributes: &Attributes, since: Option<Version>) -> Inode {
         let inode: Inode = self.kernel.instantiate(attributes);
         self.judge_identity(&inode, attributes);
-        if is_cacheable {
+        if let Some(since) = since {
             self.kernel.cache_attributes(attributes, since);
             self.kernel.cache_dentry(directory, name, Some(&inode), since);
         }
@@ -69,20 +109,25 @@ impl Session {
         self.call(format_args!("lookup({directory:?}, {name})"), &[], |call| {
             let found: Option<Inode> = match self.kernel.dentry(directory, name) {
                 Some(cached) => cached,
-                None => self.request(|| self.request_lookup((directory, name)))?,
+                None => self
+                    .supervisor
+                    .request(|request| self.request_lookup(&request.server.fs, (directory, name)))?,
             };
             self.judge_entry(call, (directory, name), found.as_ref().map_or(0, |inode| inode.tag));
             Ok(found)
         })
     }
 
-    fn request_lookup(&self, (directory, name): Name<'_>) -> Result<Option<Inode>, Error> {
+    fn request_lookup(&self, fs: &FileSystem, (directory, name): Name<'_>) -> Result<Option<Inode>, Error> {
         let since: Version = self.kernel.version();
-        match self.fs.lookup(directory.ino, &self.site.plan.name(name)) {
-            Ok(attributes) => Ok(Some(self.enter((directory, name), &attributes, since))),
+        match fs.lookup(directory.ino, &self.site.plan.name(name)) {
+            Ok(attributes) => Ok(Some(self.enter(
+                (directory, name),
+                &attributes,
+                count_lookups(fs, [&attributes]).then_some(since),
+            ))),
             Err(Error::Refused(Errno::NOENT)) => {
-                if self.fs.is_reply_cacheable() {
-                    threads::sleep(Duration::ZERO);
+                if count_lookups(fs, []) {
                     self.kernel.cache_dentry(directory, name, None, since);
                 }
                 Ok(None)
@@ -98,12 +143,8 @@ impl Session {
         let allowed: [Errno; 2] = [Errno::EXIST, Errno::NOENT];
         self.call(format_args!("create({directory:?}, {name}, {kind:?} #{tag})"), &allowed, |call| {
             self.announce_entry(call, at, Value::Is(tag));
-            let since: Version = self.kernel.version();
-            let result: Result<Inode, Error> = self.request(|| {
-                let made =
-                    self.change_name(at, || self.fs.create(directory.ino, &self.site.plan.name(name), &new));
-                made.map(|attributes| self.enter(at, &attributes, since))
-            });
+            let result: Result<Inode, Error> =
+                self.make_name(at, |fs, name| fs.create(directory.ino, name, &new));
             self.judge_presence((call, at, &result), &[Some(Errno::EXIST)], &[None, Some(Errno::NOENT)]);
             result
         })
@@ -116,13 +157,8 @@ impl Session {
             &[Errno::EXIST, Errno::NOENT],
             |call| {
                 self.announce_entry(call, at, Value::Is(file.tag));
-                let since: Version = self.kernel.version();
-                let result: Result<Inode, Error> = self.request(|| {
-                    let made = self.change_name(at, || {
-                        self.fs.link(file.ino, directory.ino, &self.site.plan.name(name))
-                    });
-                    made.map(|attributes| self.enter(at, &attributes, since))
-                });
+                let result: Result<Inode, Error> =
+                    self.make_name(at, |fs, name| fs.link(file.ino, directory.ino, name));
                 self.judge_presence((call, at, &result), &[Some(Errno::EXIST)], &[None]);
                 result
             },
@@ -135,17 +171,13 @@ impl Session {
         let allowed: [Errno; 4] = [Errno::NOENT, Errno::ISDIR, Errno::NOTDIR, Errno::NOTEMPTY];
         self.call(format_args!("unlink({directory:?}, {name})"), &allowed, |call| {
             self.announce_entry(call, at, Value::Is(0));
-            let result: Result<(u64, bool), Error> = self.request(|| {
-                self.change_name(at, || {
-                    self.fs.unlink(directory.ino, &self.site.plan.name(name), victim.is_directory)
-                })
+            let result: Result<(), Error> = self.remove_name(&[at], Some(victim), |fs| {
+                let (ino, was_last): (u64, bool) =
+                    fs.unlink(directory.ino, &self.site.plan.name(name), victim.is_directory)?;
+                Ok(was_last.then_some(ino))
             });
-            if let Ok((ino, true)) = result {
-                self.fs.add_unlinked(ino);
-                self.kernel.mark_unlinked(victim);
-            }
             self.judge_presence((call, at, &result), &[None, Some(Errno::NOTEMPTY)], &[Some(Errno::NOENT)]);
-            result.map(drop)
+            result
         })
     }
 
@@ -159,16 +191,11 @@ impl Session {
             self.announce_entry(call, to, Value::CopyOf(register(from)));
             self.announce_entry(call, from, left(register(to)));
             let [old, new]: [Vec<u8>; 2] = [from.1, to.1].map(|name| self.site.plan.name(name));
-            let rename = || self.fs.rename((from.0.ino, &old), (to.0.ino, &new), how);
-            let result: Result<Option<u64>, Error> =
-                self.request(|| self.change_name(from, || self.change_name(to, rename)));
-            if let Ok(Some(ino)) = result {
-                self.fs.add_unlinked(ino);
-                victim.into_iter().for_each(|victim| self.kernel.mark_unlinked(victim));
-            }
+            let result: Result<(), Error> = self
+                .remove_name(&[from, to], victim, |fs| fs.rename((from.0.ino, &old), (to.0.ino, &new), how));
             self.judge_presence((call, from, &result), &[None], &[]);
             self.judge_presence((call, to, &result), &[Some(Errno::EXIST)], &[]);
-            result.map(drop)
+            result
         })
     }
 
@@ -178,7 +205,9 @@ impl Session {
             let mut found: BTreeMap<u32, Tag> = BTreeMap::new();
             let mut from: Option<u64> = Some(0);
             while let Some(cookie) = from {
-                from = self.request(|| self.request_entries(directory, cookie, &mut found))?;
+                from = self.supervisor.request(|request| {
+                    self.request_entries(&request.server.fs, directory, cookie, &mut found)
+                })?;
             }
             for name in 0..self.site.plan.names {
                 self.judge_entry(call, (directory, name), found.get(&name).copied().unwrap_or(0));
@@ -190,18 +219,20 @@ impl Session {
     /// Adds the entries from `cookie` on to `found`, and returns the next cookie unless there were none.
     fn request_entries(
         &self,
+        fs: &FileSystem,
         directory: &Inode,
         cookie: u64,
         found: &mut BTreeMap<u32, Tag>,
     ) -> Result<Option<u64>, Error> {
         let since: Version = self.kernel.version();
         let entries: Vec<(DirectoryEntry, Option<Attributes>)> =
-            self.fs.list_with_attributes(directory.ino, cookie, READDIR_BATCH)?;
+            fs.list_with_attributes(directory.ino, cookie, READDIR_BATCH)?;
+        let is_cacheable: bool = count_lookups(fs, entries.iter().filter_map(|(_, inode)| inode.as_ref()));
         for (entry, attributes) in &entries {
             let Some(attributes) = attributes else { continue };
             match self.site.plan.number_of(&entry.name).filter(|name| !found.contains_key(name)) {
                 Some(name) => {
-                    self.enter((directory, name), attributes, since);
+                    self.enter((directory, name), attributes, is_cacheable.then_some(since));
                     found.insert(name, tag_of(attributes));
                 }
                 None => self

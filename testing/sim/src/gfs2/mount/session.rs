@@ -1,13 +1,17 @@
 //! A mounted file system with its kernel, and the frame of every call: tracing, the oracle and allowed errors.
 
+use std::cell::Cell;
 use std::fmt::{Arguments, Debug};
 use std::ops::Range;
+use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
-use gfs2_fs::{Error, FileSystem, QuotaMode};
+use gfs2_fs::{Delivery, Error, FileSystem, QuotaMode};
 use rustix::io::Errno;
 
-use super::kernel::Kernel;
+use super::kernel::{Inode, Kernel};
+use super::supervisor::{Request, Supervisor};
 use crate::gfs2::history::{CallId, History, Object, Value};
 use crate::gfs2::link::Link;
 use crate::gfs2::site::Site;
@@ -18,11 +22,23 @@ pub type Outcome<T = ()> = Result<T, Errno>;
 pub struct Session {
     pub site: Arc<Site>,
     pub link: Arc<Link>,
-    pub fs: Arc<FileSystem>,
     pub kernel: Arc<Kernel>,
+    pub(super) supervisor: Rc<Supervisor>,
+    /// A worker is between a freeze and its thaw.
+    pub(super) is_freezing: Cell<bool>,
 }
 
 impl Session {
+    pub fn new(site: &Arc<Site>, link: &Arc<Link>, supervisor: &Rc<Supervisor>, kernel: Arc<Kernel>) -> Self {
+        Self {
+            site: Arc::clone(site),
+            link: Arc::clone(link),
+            kernel,
+            supervisor: Rc::clone(supervisor),
+            is_freezing: Cell::new(false),
+        }
+    }
+
     /// Makes a call that may be refused with the errors `allowed`, or for lack of space if the plan can cause that.
     pub fn call<T: Debug>(
         &self,
@@ -81,29 +97,67 @@ impl Session {
         })
     }
 
-    /// Runs a FUSE request. Its glocks are held until `request` has also entered the reply into the kernel's caches.
-    pub(super) fn request<T>(&self, request: impl FnOnce() -> T) -> T {
-        let _reply_guard = self.fs.begin_reply();
-        request()
+    /// Sends a request whose reply the kernel does not cache. The server may die between its execution and the reply.
+    pub(super) fn request<T>(&self, mut execute: impl FnMut(&Request<'_>) -> T) -> T {
+        self.supervisor.request(|request| {
+            let reply: T = execute(request);
+            threads::sleep(Duration::ZERO);
+            reply
+        })
+    }
+
+    /// Sends a request that changes an inode, and that may be executed twice.
+    pub(super) fn change<T>(&self, inode: &Inode, execute: impl Fn(&FileSystem) -> T) -> T {
+        self.kernel.change(&[inode], || self.request(|request| execute(&request.server.fs)))
+    }
+
+    /// Sends a request that changes inodes, and that must be executed only once.
+    pub(super) fn change_once(
+        &self,
+        inodes: &[&Inode],
+        execute: impl Fn(&FileSystem) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        self.kernel.change(inodes, || {
+            self.request(|request| match request.delivery {
+                Delivery::Begun => Ok(()),
+                _ => execute(&request.server.fs),
+            })
+        })
+    }
+
+    /// Repeats an administrator's command until a server has replied.
+    pub(super) fn repeat<T>(&self, mut execute: impl FnMut(&FileSystem) -> T) -> T {
+        loop {
+            if let Some(reply) = self.supervisor.command(|server| execute(&server.fs)) {
+                return reply;
+            }
+        }
     }
 
     pub fn sync(&self) -> Outcome {
         self.call(format_args!("fsync"), &[], |call| {
-            self.request(|| self.fs.sync())?;
+            self.request(|request| request.server.fs.sync())?;
             self.site.history.with(|history| history.mark_synced(call));
             Ok(())
         })
+    }
+
+    /// Closes a file.
+    pub fn release(&self, file: &Inode) {
+        self.request(|request| request.server.fs.release_reservation(file.ino));
     }
 
     /// Switches between read-only and read-write. No file may be open.
     pub(super) fn remount(&self, is_read_only: bool) {
         // A refusal leaves the mount writable, which suits read-only workers too.
         let _ = self.call(format_args!("remount(read-only: {is_read_only})"), &[Errno::BUSY], |_| {
-            if is_read_only {
-                self.kernel.shrink();
-                self.fs.delete_all_unlinked();
-            }
-            self.fs.set_read_only(is_read_only)
+            self.repeat(|fs| {
+                if is_read_only {
+                    self.kernel.shrink();
+                    fs.delete_all_unlinked();
+                }
+                fs.set_read_only(is_read_only).map(|()| self.supervisor.record_remount(is_read_only))
+            })
         });
     }
 
@@ -112,10 +166,13 @@ impl Session {
         self.site.trace(&self.link, || "unmounts".to_owned());
         let call: CallId = self.site.history.with(|history| history.begin(self.link.initiator.mount));
         self.kernel.shrink();
-        // This fails unless the mount has frozen the file system.
-        let _ = self.fs.thaw();
-        self.fs.stop_delete_worker();
-        self.fs.close().map_err(|why| format!("cannot unmount: {why}"))?;
+        let closed: Result<(), Error> = self.repeat(|fs| {
+            // This fails unless the mount has frozen the file system.
+            let _ = fs.thaw();
+            fs.stop_delete_worker();
+            fs.close()
+        });
+        closed.map_err(|why| format!("cannot unmount: {why}"))?;
         self.site.history.with(|history| history.mark_synced(call));
         Ok(())
     }

@@ -7,37 +7,37 @@ use gfs2_fs::DlmConnection;
 use rustix::io::Errno;
 use threads::simulation::now_ns;
 
-use crate::gfs2::link::Link;
+use crate::gfs2::link::Lifeline;
 use crate::gfs2::site::{Notice, Site};
 
 pub struct Socket {
     site: Arc<Site>,
-    link: Arc<Link>,
+    lifeline: Lifeline,
 }
 
 impl Socket {
-    pub fn new(site: Arc<Site>, link: Arc<Link>) -> Self {
-        Self { site, link }
+    pub fn new(site: Arc<Site>, lifeline: Lifeline) -> Self {
+        Self { site, lifeline }
     }
 }
 
 impl DlmConnection for Socket {
     fn send(&self, request: &ClientRequest) -> Result<(), Errno> {
-        if !self.link.send(request) {
+        if !self.lifeline.is_alive() || !self.lifeline.link.send(request) {
             return Err(Errno::SHUTDOWN);
         }
         self.site.progress.with(|progress| progress.last_request_ns = now_ns());
-        self.site.notify(Notice::Sent(Arc::clone(&self.link)));
+        self.site.notify(Notice::Sent(Arc::clone(&self.lifeline.link)));
         Ok(())
     }
 
     fn receive(&self) -> Option<ClientEvent> {
-        self.link.receive()
+        self.lifeline.is_alive().then(|| self.lifeline.link.receive())?
     }
 
     fn close(&self) {
-        if self.link.close() {
-            self.site.notify(Notice::Closed(Arc::clone(&self.link)));
+        if self.lifeline.is_alive() && self.lifeline.link.close() {
+            self.site.notify(Notice::Closed(Arc::clone(&self.lifeline.link)));
         }
     }
 }
