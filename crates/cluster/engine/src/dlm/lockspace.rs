@@ -420,8 +420,17 @@ impl Lockspace {
     }
 
     fn allocate_lock_id(&mut self) -> u32 {
-        self.last_lock_id += 1;
+        self.last_lock_id = self.next_lock_id();
         self.last_lock_id
+    }
+
+    /// IDs wrap around after weeks of heavy use. 0 means no lock.
+    fn next_lock_id(&self) -> u32 {
+        let mut id: u32 = self.last_lock_id.wrapping_add(1);
+        while id == 0 || self.locks.contains_key(&id) {
+            id = id.wrapping_add(1);
+        }
+        id
     }
 }
 

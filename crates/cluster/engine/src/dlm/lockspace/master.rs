@@ -48,6 +48,7 @@ impl Lockspace {
         let Message { lock, extra: name, .. } = message;
         let kind = MessageKind::RequestReply;
         self.idle.remove(name);
+        let number: u32 = self.next_lock_id();
         let rsb = self.rsbs.get_mut(name).filter(|rsb| rsb.is_at(self.me));
         let (Some(rsb), Some(mode)) = (rsb, mode(lock.requested.get())) else {
             let (remote_id, result) = (lock.id, NOT_THE_MASTER.into());
@@ -56,7 +57,6 @@ impl Lockspace {
             return out.push(Effect::Send { to: from, message });
         };
         let (flags, mut callbacks) = (Flags(lock.flags.get()), Vec::new());
-        let number = self.last_lock_id + 1;
         let id = (from, number);
         let outcome = rsb.queues.request(id, mode, flags, lock.asts.get() & 2 != 0, &mut callbacks);
         let (remote_id, pid) = (lock.id.get(), lock.pid.get());
@@ -130,5 +130,18 @@ impl Lockspace {
                 }
             });
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lock_ids_wrap_around_and_skip_those_in_use() {
+        let mut lockspace = Lockspace::new(1, vec![1]);
+        lockspace.locks.insert(1, Lkb::new(b"held", 1));
+        lockspace.last_lock_id = u32::MAX - 1;
+        assert_eq!([(); 2].map(|()| lockspace.allocate_lock_id()), [u32::MAX, 2]);
     }
 }
