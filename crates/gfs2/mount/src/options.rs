@@ -44,6 +44,10 @@ pub struct MountRequest {
     pub options: Options,
     /// The maximum time between journal commits (`commit=`).
     pub commit: Duration,
+    /// The time between exchanges of statfs counters with other nodes (`statfs_quantum=`).
+    pub statfs_quantum: Duration,
+    /// The time between quota syncs (`quota_quantum=`).
+    pub quota_quantum: Duration,
     /// The daemon exits when the file system withdraws (`errors=panic`).
     pub exits_on_withdraw: bool,
     /// FUSE requests arrive through io_uring instead of /dev/fuse (`io_uring`).
@@ -93,6 +97,8 @@ impl MountRequest {
             labels: Vec::new(),
             options: Options::default(),
             commit: Duration::from_secs(60),
+            statfs_quantum: Duration::from_secs(30),
+            quota_quantum: Duration::from_secs(60),
             exits_on_withdraw: false,
             over_io_uring: false,
             has_local_locks: false,
@@ -155,7 +161,13 @@ impl MountRequest {
         let errors = if self.exits_on_withdraw { "panic" } else { "withdraw" };
         let discard = if self.options.discard { "discard" } else { "nodiscard" };
         // Writing to a String cannot fail.
-        let _ = write!(options, "quota={quota},errors={errors},{discard},commit={}", self.commit.as_secs());
+        let _ = write!(
+            options,
+            "quota={quota},errors={errors},{discard},commit={},statfs_quantum={},quota_quantum={}",
+            self.commit.as_secs(),
+            self.statfs_quantum.as_secs(),
+            self.quota_quantum.as_secs()
+        );
         options
     }
 
@@ -192,6 +204,8 @@ impl MountRequest {
     fn apply_setting(&mut self, setting: Setting) {
         match setting {
             Setting::Commit(interval) => self.commit = interval,
+            Setting::StatfsQuantum(interval) => self.statfs_quantum = interval,
+            Setting::QuotaQuantum(interval) => self.quota_quantum = interval,
             Setting::Discard(discards) => self.options.discard = discards,
             Setting::PanicOnCorruption(ends) => self.exits_on_withdraw = ends,
             Setting::Journal(jid) => self.options.jid = jid,

@@ -31,10 +31,14 @@ pub enum Setting {
     NoWait,
     /// `quota=`, `noquota`: how quotas are handled.
     Quota(Quota),
+    /// `quota_quantum=`: the time between quota syncs.
+    QuotaQuantum(Duration),
     /// `remount`: change the options of an existing mount.
     Remount,
     /// `spectator`, `norecovery`: mount read-only and replay no journal.
     Spectator,
+    /// `statfs_quantum=`: the time between exchanges of statfs counters with other nodes.
+    StatfsQuantum(Duration),
 }
 
 /// The values of `quota=`.
@@ -51,10 +55,13 @@ pub enum Quota {
 }
 
 const OBSOLETE: &str = "the kernel's GFS2 ignores it too";
-const STATFS: &str = "nodes exchange their counts of free blocks at a fixed interval";
 const GROUPS: &str = "it only chooses how the kernel caches resource groups";
 const COOKIES: &str = "directory positions have 56 bits here, and are the same on all nodes";
 const ASSERTIONS: &str = "it concerns assertions in the kernel's module; see errors=";
+
+fn seconds(value: &str) -> Result<Duration, &'static str> {
+    value.parse().map(|seconds: u32| Duration::from_secs(seconds.into())).map_err(|_| "a number of seconds")
+}
 
 /// Every option of `mount.gfs2`, with its help text and whether Lockstep supports it.
 pub static TABLE: Table<Setting> = Table::new(&[
@@ -103,8 +110,8 @@ pub static TABLE: Table<Setting> = Table::new(&[
     }),
     Row::implemented(
         "lockproto=lock_dlm|lock_nolock",
-        "Override the superblock. lock_dlm shares the file system, needs the lock manager \
-         (ocf:pacemaker:controld), and does not survive its daemon. With lock_nolock no other node may mount it",
+        "Override the superblock. lock_dlm shares the file system, and needs the lock manager \
+         (ocf:pacemaker:controld). With lock_nolock no other node may mount it",
         |value| match value {
             "lock_dlm" | "lock_nolock" => own(Setting::Shared(value == "lock_dlm")),
             _ => Err("lock_nolock or lock_dlm".into()),
@@ -135,11 +142,23 @@ pub static TABLE: Table<Setting> = Table::new(&[
         },
     ),
     Row::implemented("noquota", "Same as quota=off", |_| own(Setting::Quota(Quota::Off))),
-    Row::implemented("remount", "Change a mount's generic options, commit, discard, errors or quota", |_| {
-        own(Setting::Remount)
-    }),
+    Row::implemented(
+        "remount",
+        "Change a mount's generic options, commit, discard, errors, quota or quanta",
+        |_| own(Setting::Remount),
+    ),
     Row::implemented("spectator", "Mount read-only and replay no journal", |_| own(Setting::Spectator)),
     Row::implemented("norecovery", "Same as spectator", |_| own(Setting::Spectator)),
+    Row::implemented(
+        "statfs_quantum=SECONDS",
+        "How often a shared mount exchanges free space counts with other nodes (default 30). 0 means twice a second",
+        |value| own(Setting::StatfsQuantum(seconds(value)?)),
+    ),
+    Row::implemented(
+        "quota_quantum=SECONDS",
+        "How often quota usage is written to the quota file (default 60)",
+        |value| own(Setting::QuotaQuantum(seconds(value)?)),
+    ),
     Row::no_effect("nobarrier", "it only trades safety for speed; the disk's cache is still flushed"),
     Row::no_effect("debug", ASSERTIONS),
     Row::no_effect("nodebug", ASSERTIONS),
@@ -147,9 +166,10 @@ pub static TABLE: Table<Setting> = Table::new(&[
     Row::no_effect("noloccookie", COOKIES),
     Row::no_effect("rgrplvb", GROUPS),
     Row::no_effect("norgrplvb", GROUPS),
-    Row::no_effect("statfs_quantum=SECONDS", STATFS),
-    Row::no_effect("statfs_percent=PERCENT", STATFS),
-    Row::no_effect("quota_quantum=SECONDS", "it only tunes how often the kernel writes quota changes back"),
+    Row::no_effect(
+        "statfs_percent=PERCENT",
+        "nodes exchange their counts of free blocks only by statfs_quantum",
+    ),
     Row::no_effect("ignore_local_fs", OBSOLETE),
     Row::no_effect("localcaching", OBSOLETE),
     Row::no_effect("upgrade", OBSOLETE),

@@ -69,7 +69,7 @@ fn tuning_is_accepted_without_effect() {
                 fetch-attempts=10,transport=tcp,fuse-mountopts=allow_other";
     assert_eq!(gluster(line), Ok(vec![]));
     assert_eq!(gluster("use-readdirp=no"), Ok(vec![Effect::Own(Setting::ReadDirPlus(false))]));
-    assert_eq!(gfs2::TABLE.read("acl,rgrplvb,statfs_quantum=0,nobarrier,data=writeback").count(), 0);
+    assert_eq!(gfs2::TABLE.read("acl,rgrplvb,statfs_percent=5,nobarrier,data=writeback").count(), 0);
 }
 
 #[test]

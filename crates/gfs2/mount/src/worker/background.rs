@@ -5,6 +5,7 @@ use std::sync::mpsc::Receiver;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use gfs2_fs::Error;
 use rustix::fs::{major, minor};
 use signal_hook::iterator::Signals;
 use supervisor::Supervisor;
@@ -16,9 +17,6 @@ use crate::options::MountRequest;
 
 /// How often the worker checks whether a commit, a checkpoint or a quota sync is due.
 const TICK: Duration = Duration::from_millis(500);
-
-/// How often quota and statfs changes are synced to the shared files (`quota_quantum`).
-const QUOTA_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Unmounts the file system on SIGTERM or SIGINT, which ends the worker. If it is in use, logs that and keeps
 /// serving.
@@ -37,23 +35,29 @@ pub(super) fn unmount_on_signal(mut signals: Signals, device: &Path, supervisor:
 /// Runs periodic commits and quota and statfs syncs until `is_ended` disconnects. With `errors=panic`, exits
 /// after a withdraw.
 pub(super) fn run_periodic_tasks(handler: &Handler, request: &Mutex<MountRequest>, is_ended: &Receiver<()>) {
-    let (mut committed, mut quotas_synced) = (Instant::now(), Instant::now());
+    let [mut committed, mut quotas_synced, mut statfs_exchanged]: [Instant; 3] = [Instant::now(); 3];
     while let Err(std::sync::mpsc::RecvTimeoutError::Timeout) = is_ended.recv_timeout(TICK) {
-        let request = request.lock().unwrap_or_else(PoisonError::into_inner);
-        let (interval, exits_on_withdraw) = (request.commit, request.exits_on_withdraw);
-        drop(request);
-        let is_due = committed.elapsed() >= interval;
-        let mut done = handler.fs.tick(is_due);
-        if is_due {
-            committed = Instant::now();
+        let MountRequest { commit, quota_quantum, statfs_quantum, exits_on_withdraw, .. } =
+            *request.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut done: Result<(), Error> = handler.fs.tick(restart_if_due(&mut committed, commit));
+        if done.is_ok() && restart_if_due(&mut quotas_synced, quota_quantum) {
+            done = handler.fs.sync_quotas();
         }
-        if quotas_synced.elapsed() >= QUOTA_INTERVAL && done.is_ok() {
-            quotas_synced = Instant::now();
-            done = handler.fs.sync_quotas().and_then(|()| handler.fs.exchange_statfs());
+        if done.is_ok() && restart_if_due(&mut statfs_exchanged, statfs_quantum) {
+            done = handler.fs.exchange_statfs();
         }
         if done.is_err() && exits_on_withdraw {
             tracing::error!("the file system has withdrawn; exiting because of errors=panic");
             std::process::exit(i32::from(FAILED));
         }
     }
+}
+
+/// Returns whether `interval` has passed since `start`, and then begins the next.
+fn restart_if_due(start: &mut Instant, interval: Duration) -> bool {
+    let is_due: bool = start.elapsed() >= interval;
+    if is_due {
+        *start = Instant::now();
+    }
+    is_due
 }
