@@ -61,7 +61,10 @@ pub enum ClientRequest {
     /// [`ClientEvent::NodeFailed`] and [`ClientEvent::WriteLease`].
     #[serde(rename = "Guard")]
     RequireRecovery,
-    /// Reverts [`ClientRequest::RequireRecovery`]: the shared data is consistent, as after a clean unmount.
+    /// Declares that other nodes must see this node fail if the client dies, because the kernel's GFS2 does not
+    /// recover a member that leaves. Valid only if [`ClientEvent::Joined`] had `has_kernel_peers`.
+    RequireFencing,
+    /// Reverts [`ClientRequest::RequireRecovery`] and [`ClientRequest::RequireFencing`]: the shared data is consistent, as after a clean unmount.
     #[serde(rename = "Unguard")]
     MarkClean,
     /// Subscribes to [`ClientEvent::RecoveryStarted`] and [`ClientEvent::RecoveryDone`] (`dlm_lockspace_ops`).

@@ -87,6 +87,8 @@ struct Client {
     /// Whether the client writes to shared storage, so that other nodes must recover the data that it was
     /// changing if it dies.
     needs_recovery: bool,
+    /// Kernel nodes recover that data only if this node fails.
+    needs_fencing: bool,
     /// The client has disconnected, and its locks are being released.
     is_gone: bool,
     recovery_watch: Option<RecoveryWatch>,
@@ -229,9 +231,12 @@ impl Manager {
             ));
         };
         let entry = self.entry_mut(&name);
-        if let ClientRequest::RequireRecovery | ClientRequest::MarkClean = request {
+        if let ClientRequest::RequireRecovery | ClientRequest::RequireFencing | ClientRequest::MarkClean =
+            request
+        {
             if let Some(client_state) = entry.clients.get_mut(&client) {
-                client_state.needs_recovery = request == ClientRequest::RequireRecovery;
+                client_state.needs_recovery = request != ClientRequest::MarkClean;
+                client_state.needs_fencing = request == ClientRequest::RequireFencing;
             }
             return;
         }
@@ -255,6 +260,8 @@ impl Manager {
             && entry.was_started
         {
             entry.must_leave = true;
+            entry.group.needs_fencing |=
+                entry.clients.values().any(|client_state| client_state.needs_fencing);
             entry.deferred.clear();
             entry.owners.clear();
             for other in std::mem::take(&mut entry.clients).into_keys().filter(|other| *other != client) {

@@ -301,6 +301,24 @@ proptest! {
 }
 
 #[test]
+fn a_node_whose_mount_dies_with_a_dirty_journal_fails_unless_it_is_alone() {
+    for (members, expected) in [(1, Action::Leave(NAME.to_owned())), (2, Action::Kill(1))] {
+        let mut cluster = Cluster::default();
+        (1..=3).for_each(|id| cluster.boot(id));
+        cluster.settle(5);
+        (1..=members).for_each(|id| cluster.mount(id));
+        cluster.settle(40);
+        cluster.ask(1, ClientRequest::RequireFencing);
+        cluster.unmount(1);
+        let actions = cluster.nodes[&1]
+            .outbox
+            .iter()
+            .filter(|action| matches!(action, Action::Leave(_) | Action::Kill(_)));
+        assert_eq!(actions.collect::<Vec<_>>(), [&expected]);
+    }
+}
+
+#[test]
 fn a_cluster_with_another_protocol_is_refused_by_name() {
     let mut cluster = Cluster::default();
     cluster.boot(1);

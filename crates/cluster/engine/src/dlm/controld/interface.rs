@@ -110,6 +110,8 @@ pub enum Action {
 pub enum Notice {
     /// A step in the ordinary course of events.
     Progress(String),
+    /// A mount of this lockspace has ended with a dirty journal, so this node has itself fenced.
+    DirtyJournal(String),
     InvalidMessage {
         from: NodeId,
         why: String,

@@ -30,6 +30,8 @@ pub(super) struct LockspaceGroup {
     wait: Wait,
     is_cut_off: bool,
     is_leaving: bool,
+    /// This node has asked its own Corosync to shut down.
+    is_failing: bool,
     plocks: Plocks,
 }
 
@@ -47,6 +49,7 @@ impl LockspaceGroup {
             wait: Wait::Ring,
             is_cut_off: false,
             is_leaving: false,
+            is_failing: false,
             plocks: Plocks::new(me),
         }
     }
@@ -163,6 +166,13 @@ impl LockspaceGroup {
             } else {
                 step.refuse(&self.name, &why);
             }
+        }
+        if step.manager.needs_fencing(&self.name) && self.active.iter().any(|node| *node != self.me) {
+            if !std::mem::replace(&mut self.is_failing, true) {
+                step.notice(Notice::DirtyJournal(self.name.clone()));
+                step.actions.push(Action::Kill(self.me));
+            }
+            return;
         }
         // `dlm_controld` would match the start message of a later join to a join that was never answered.
         let may_leave: bool = self.started.is_some() || is_shutting_down;

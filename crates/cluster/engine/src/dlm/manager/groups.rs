@@ -29,6 +29,8 @@ pub(super) struct GroupLink {
     pub(super) is_in_group: bool,
     /// The node has the lockspace's POSIX locks, so clients may be told that they have joined.
     pub(super) is_admitted: bool,
+    /// A client has died with a dirty journal, so the node must not leave while there are other members.
+    pub(super) needs_fencing: bool,
     pub(super) plock_calls: Vec<(ClientId, PlockCall)>,
     /// Why a member's packets cannot be understood.
     peer_error: Option<String>,
@@ -74,6 +76,10 @@ impl Manager {
 
     pub(crate) fn is_wanted(&self, name: &str) -> bool {
         self.lockspaces.get(name).is_some_and(LockspaceEntry::is_wanted)
+    }
+
+    pub(crate) fn needs_fencing(&self, name: &str) -> bool {
+        self.lockspaces.get(name).is_some_and(|entry| entry.group.needs_fencing)
     }
 
     pub(crate) fn has_started_lockspace(&self) -> bool {

@@ -48,6 +48,7 @@ impl LockspaceEntry {
         match request {
             ClientRequest::Join(_)
             | ClientRequest::RequireRecovery
+            | ClientRequest::RequireFencing
             | ClientRequest::MarkClean
             | ClientRequest::WatchRecovery
             | ClientRequest::Resume(_) => {

@@ -7,6 +7,13 @@ use crate::dlm::State;
 pub(super) fn log(notice: Notice, state: &mut State) {
     let event: String = match notice {
         Notice::Progress(event) => return state.log_event(event),
+        Notice::DirtyJournal(lockspace) => {
+            tracing::error!(
+                lockspace,
+                "a mount has ended with a dirty journal; shutting down Corosync, so that this node is fenced and recovered"
+            );
+            format!("lockspace {lockspace}: a mount has ended with a dirty journal")
+        }
         Notice::InvalidMessage { from, why } => {
             tracing::warn!(from, why, "ignored an invalid message from another node's dlm_controld");
             format!("ignored a message from node {from}: {why}")
