@@ -14,6 +14,7 @@ use crate::inode::io_lock::InodeIoLocks;
 use crate::journal::shared_recovery::ReplayedJournals;
 use crate::journal::writer::JournalWriter;
 use crate::lock_dlm::LockDlm;
+use crate::mount::withdraw::Departure;
 use crate::rgrp::discard::OnlineDiscard;
 use crate::transaction::gate::WriteGate;
 use crate::transaction::state::Core;
@@ -39,6 +40,7 @@ pub struct FileSystem {
     pub(crate) online_discard: OnlineDiscard,
     pub(crate) replayed: ReplayedJournals,
     pub(crate) unlinked: UnlinkedInodes,
+    pub(crate) departure: Departure,
     core: Mutex<Core>,
     /// Used with the `core` mutex.
     gate_changed: Condvar,
@@ -61,6 +63,7 @@ impl FileSystem {
             online_discard: OnlineDiscard::default(),
             replayed: ReplayedJournals::default(),
             unlinked: UnlinkedInodes::default(),
+            departure: Departure::default(),
             gate_changed: Condvar::new(),
             withdrawn: OnceLock::new(),
         }

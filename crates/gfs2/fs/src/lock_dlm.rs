@@ -18,6 +18,7 @@ use rustix::io::Errno;
 use threads::{Condvar, Mutex, MutexGuard};
 
 use self::file_locks::FileLocks;
+use self::lease::Writes;
 use self::locks::NamedLocks;
 use self::recovery::RecoveryState;
 use crate::glock::name::{LockMode, LockName};
@@ -48,6 +49,8 @@ pub enum JoinError {
     Refused(String),
     #[error("the cluster's lock manager closed the connection")]
     Disconnected,
+    #[error("the file system has withdrawn, and has given its journal to the other nodes")]
+    Withdrawn,
     #[error("cannot start a thread: {0}")]
     Thread(#[from] std::io::Error),
 }
@@ -68,6 +71,7 @@ pub struct LockDlm {
     completed: Condvar,
     bast_queued: Condvar,
     recovery_changed: Condvar,
+    /// Also signalled when writes are stopped, and when the last of them has ended.
     lease_renewed: Condvar,
 }
 
@@ -86,6 +90,7 @@ struct State {
     control_lvb: ControlLvb,
     /// The expiry of this node's write lease, on `CLOCK_BOOTTIME`.
     lease_expiry_ns: u64,
+    writes: Writes,
     /// Set if another daemon may resume the mount.
     handover: Option<Arc<dyn HandoverStore>>,
 }
@@ -200,9 +205,10 @@ impl LockDlm {
         self.state().status == Status::Left
     }
 
-    /// Leaves the lockspace, which releases all locks and makes all further writes fail. Unless `is_clean` is
-    /// set, the other nodes recover this node's journal before they use those locks.
+    /// Leaves the lockspace, which releases all locks, once the writes in progress have ended. Unless `is_clean` is
+    /// set, the other nodes recover this node's journal before they use those locks; see `require_fencing`.
     pub(crate) fn leave(&self, is_clean: bool) {
+        self.stop_writes();
         if !self.disconnect(Status::Left) {
             return;
         }

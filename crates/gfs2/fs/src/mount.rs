@@ -8,3 +8,4 @@ pub(crate) mod resume;
 mod shared;
 pub(crate) mod superblock;
 pub(crate) mod system_files;
+pub(crate) mod withdraw;

@@ -70,3 +70,32 @@ impl Resends {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::rc::Rc;
+
+    use threads::simulation::{Scheduler, Timing, now_ns, spawn};
+
+    use super::*;
+
+    #[test]
+    fn only_a_request_that_was_not_begun_times_out() {
+        for (delivery, seconds) in [(Delivery::New, 0), (Delivery::Resent, 2), (Delivery::Begun, 60)] {
+            let scheduler = Scheduler::new(0, Timing { preemptions_permille: 0, switch_ns: 0, stall_ns: 0 });
+            scheduler.start("daemon", 1000, move || {
+                let resends = Rc::new(Resends::default());
+                let waiting = Rc::clone(&resends);
+                spawn("waiter", move || {
+                    waiting.wait(|| false);
+                    assert_eq!(now_ns() / 1_000_000_000, seconds);
+                });
+                let _request = resends.begin(delivery);
+                threads::sleep(Duration::from_secs(60));
+            });
+            while scheduler.next_due().is_some() {
+                scheduler.run_next().unwrap();
+            }
+        }
+    }
+}

@@ -150,6 +150,15 @@ impl Transaction<'_> {
         self.core.glocks.as_mut().map_or(Ok(()), |glocks| glocks.require(needs)).map_err(Abort::NeedsGlocks)
     }
 
+    /// Returns whether the inode can be reported to the kernel without waiting for a glock.
+    pub fn has_inode_glocks(&self, ino: u64) -> bool {
+        self.core.glocks.as_ref().is_none_or(|glocks| {
+            [LockName::inode(ino), LockName::iopen(ino)]
+                .into_iter()
+                .all(|name| glocks.is_usable(name, LockMode::Shared))
+        })
+    }
+
     /// Requires the shared iopen glock of an inode that will be reported to the kernel.
     pub fn require_iopen(&mut self, ino: u64) -> Attempt<()> {
         self.require_glocks(&[(LockName::iopen(ino), LockMode::Shared)])

@@ -10,6 +10,7 @@ use threads::{Condvar, Instant, Mutex, MutexGuard};
 
 use crate::error::Error;
 use crate::file_system::FileSystem;
+use crate::glock::name::LockMode;
 
 /// The pause between scanning two resource groups for unlinked inodes left by an earlier mount or a failed
 /// node.
@@ -19,6 +20,12 @@ const SCAN_INTERVAL: Duration = Duration::from_millis(100);
 /// first; if it has it open, it deletes the inode itself after the last close.
 const RETRY_DELAYS: [Duration; 3] =
     [Duration::from_millis(10), Duration::from_millis(100), Duration::from_secs(1)];
+
+/// The pause between further attempts beside nodes of the first release, which do not take over a deletion.
+const LATE_RETRY_DELAY: Duration = Duration::from_secs(10);
+
+/// How long the kernel gets to evict an inode that is only cached.
+const EVICTION_DELAY: Duration = Duration::from_millis(50);
 
 /// How long a node leaves a deletion to the node that asked for the iopen glock, before it checks on it.
 const VERIFY_DELAY: Duration = Duration::from_millis(500);
@@ -82,6 +89,11 @@ impl UnlinkedInodes {
     /// Takes over the deletion of an inode, in case the node that asked for its iopen glock has given up.
     pub fn verify_later(&self, ino: u64) {
         self.examine_after(VERIFY_DELAY, ino, 0);
+    }
+
+    /// Examines an inode that another node wants to delete, and that the kernel has been asked to evict.
+    pub fn examine_after_eviction(&self, ino: u64) {
+        self.examine_after(EVICTION_DELAY, ino, 0);
     }
 
     fn scan_later(&self) {
@@ -199,14 +211,21 @@ impl FileSystem {
             self.cluster.notify();
         }
         if self.has_lookups(ino).unwrap_or_else(|| is_known(ino)) {
+            if self.cluster.has_kernel_peers() {
+                // A kernel node waits 5 s for the iopen glock, unless the inode's glock is requested
+                // (`gfs2_glock_poke`).
+                drop(self.acquire_inode_glock(ino, LockMode::Shared));
+            }
             return;
         }
         let _deleting: MutexGuard<'_, ()> =
             self.unlinked.deleting.lock().unwrap_or_else(PoisonError::into_inner);
         let is_due: bool = self.unlinked.state().referenced.remove(&ino);
+        let late: Option<&Duration> =
+            (self.is_shared() && !self.cluster.has_kernel_peers()).then_some(&LATE_RETRY_DELAY);
         if is_due
             && !self.try_delete(ino)
-            && let Some(delay) = RETRY_DELAYS.get(attempts)
+            && let Some(delay) = RETRY_DELAYS.get(attempts).or(late)
         {
             self.unlinked.examine_after(*delay, ino, attempts + 1);
         }

@@ -15,7 +15,7 @@ use std::sync::mpsc::Receiver;
 use std::time::Duration;
 
 use fuse::abi::{
-    AttrOut, CreateOut, EntryOut, FATTR_SIZE, FITRIM, FOPEN_CACHE_DIR, FOPEN_KEEP_CACHE, IoctlIn, OpenOut,
+    AttrOut, EntryOut, FATTR_SIZE, FITRIM, FOPEN_CACHE_DIR, FOPEN_KEEP_CACHE, IoctlIn, OpenOut,
     READ_LOCKOWNER, RELEASE_FLOCK_UNLOCK, ROOT_ID, ReadIn, SetattrIn, StatfsOut,
 };
 use fuse::{Answer, Call, Device, Errno, MountFlags, Notifier, Operation, Request};
@@ -270,8 +270,7 @@ impl Handler {
             | Operation::Link { name, .. } => self.lookup(dir, name),
             Operation::Create(args, name) => {
                 let inode = self.fs.lookup(dir, name.as_bytes()).map_err(errno_of)?;
-                let open = self.open_reply(inode.ino, args.flags)?;
-                Ok(Answer::Created(CreateOut { entry: self.counted_entry(&inode), open }))
+                self.open_created(&inode, args.flags)
             }
             _ => Ok(Answer::Done),
         }

@@ -9,6 +9,7 @@ mod cluster;
 mod coherence;
 mod configuration;
 mod daemons;
+mod dirty_journal;
 mod failures;
 mod file_locks;
 mod job;
@@ -108,6 +109,9 @@ const SCENARIOS: &[Scenario<Stage>] = &[
     scenario!("frozen-by-us", PAIR, |cluster| administration::freeze(cluster, OURS, THE_KERNEL)),
     scenario!("plock-ownership-is-refused", PAIR, |cluster| mounts::refused(cluster, THE_KERNEL, OURS)),
     scenario!("nodir-is-refused", PAIR, |cluster| lock_manager::nodir_refused(cluster, THE_KERNEL, OURS)),
+    scenario!("we-withdraw", PAIR, |cluster| dirty_journal::withdraw(cluster, THE_KERNEL, OURS)),
+    scenario!("our-mount-is-killed", PAIR, |cluster| dirty_journal::killed(cluster, THE_KERNEL, OURS)),
+    scenario!("we-spectate", PAIR, |cluster| mounts::spectator(cluster, THE_KERNEL, OURS)),
     scenario!("our-worker-is-killed", PAIR, |cluster| daemons::worker_killed(cluster, OURS)),
     scenario!("our-mount-is-upgraded", PAIR, |cluster| daemons::upgraded(cluster, OURS)),
     scenario!(
@@ -120,6 +124,7 @@ const SCENARIOS: &[Scenario<Stage>] = &[
     scenario!("the-kernel-withdraws", PAIR, |cluster| failures::withdraw(cluster, THE_KERNEL, OURS)),
     scenario!("history-with-two-kernels", TWO_KERNELS, |cluster| coherence::history(cluster, COHERENT)),
     scenario!("two-kernels-mount-at-once-with-us", TWO_KERNELS, mounts::at_once),
+    scenario!("frozen-by-each-of-three", TWO_KERNELS, administration::freeze_in_turn),
     scenario!("journal-added-by-us", TWO_KERNELS, administration::add_journal),
     scenario!("ours-of-three-loses-power", TWO_KERNELS, |cluster| failures::power_cut(cluster, 1)),
     scenario!("a-kernel-of-three-loses-power", TWO_KERNELS, |cluster| failures::power_cut(cluster, 3)),

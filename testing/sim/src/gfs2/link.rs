@@ -18,6 +18,13 @@ pub enum Command {
     Remount,
 }
 
+/// How a mount's path to the disk fails.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum DiskFault {
+    NextWrite,
+    AllRequests,
+}
+
 #[derive(Debug, Default)]
 struct State {
     requests: VecDeque<ClientRequest>,
@@ -30,7 +37,7 @@ struct State {
     is_hung_up: bool,
     /// The mount has closed its end of the socket.
     is_closed: bool,
-    /// The mount was healthy when it closed its end.
+    /// The mount had valid locks when it closed its end.
     has_left: bool,
     is_killed: bool,
     /// The number of the mount's servers that have been killed, while its supervisor kept the socket open.
@@ -39,6 +46,9 @@ struct State {
     /// connection of a dead server.
     owes_resume: bool,
     unread_resumes: u64,
+    disk_fault: Option<DiskFault>,
+    /// A disk request has failed, so the mount may withdraw.
+    has_disk_error: bool,
     command: Option<Command>,
     /// The mount has done its last calls, and its kernel has forgotten all inodes.
     is_idle: bool,
@@ -50,6 +60,10 @@ impl State {
     }
 
     fn is_healthy(&self) -> bool {
+        self.has_valid_locks() && !self.has_disk_error
+    }
+
+    fn has_valid_locks(&self) -> bool {
         self.is_open() && self.lease_until_ns > now_ns()
     }
 }
@@ -130,7 +144,7 @@ impl Link {
         self.readable.notify_all();
         self.changed.notify_all();
         self.state.with(|state| {
-            state.has_left |= state.is_healthy();
+            state.has_left |= state.has_valid_locks();
             !std::mem::replace(&mut state.is_closed, true)
         })
     }
@@ -182,9 +196,27 @@ impl Link {
         self.state.with(|state| state.is_healthy())
     }
 
-    /// Whether the mount has a reason to fail: it has lost its lock manager or its lease.
+    /// Whether the mount has a reason to fail: it has lost its lock manager, its lease or its disk.
     pub fn may_be_evicted(&self) -> bool {
-        self.state.with(|state| !state.is_healthy() && !state.has_left)
+        self.state.with(|state| state.has_disk_error || !state.is_healthy() && !state.has_left)
+    }
+
+    pub fn set_disk_fault(&self, fault: Option<DiskFault>) {
+        self.state.with(|state| state.disk_fault = fault);
+    }
+
+    /// Returns whether a disk request that begins now fails.
+    pub fn take_disk_error(&self, is_write: bool) -> bool {
+        self.state.with(|state| {
+            let fails: bool = state.disk_fault == Some(DiskFault::AllRequests)
+                || state.disk_fault.take_if(|_| is_write).is_some();
+            state.has_disk_error |= fails;
+            fails
+        })
+    }
+
+    pub fn has_disk_error(&self) -> bool {
+        self.state.with(|state| state.has_disk_error)
     }
 
     pub fn is_hung_up(&self) -> bool {

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use super::link::{Command, Link};
+use super::link::{Command, DiskFault, Link};
 use super::mount::LOCKSPACE;
 use super::stack::Event;
 use super::workload::Kind;
@@ -18,7 +18,7 @@ use crate::world::{MS, S};
 /// A function that injects one fault into the simulated cluster.
 type Step = fn(&mut World);
 
-const STEPS: [Step; 24] = [
+const STEPS: [Step; 26] = [
     cut_writer,
     cut_writer,
     cut_writer,
@@ -37,6 +37,8 @@ const STEPS: [Step; 24] = [
     kill_daemon,
     kill_mount,
     kill_mount,
+    fail_disk,
+    fail_disk,
     unmount,
     unmount,
     remount,
@@ -167,6 +169,13 @@ fn kill_mount(world: &mut World) {
     world.end_mount(at, false);
 }
 
+/// Makes a random mount get I/O errors, so that it withdraws.
+fn fail_disk(world: &mut World) {
+    let (at, fault): (usize, DiskFault) =
+        (random_node(world), world.rng.pick(&[DiskFault::NextWrite, DiskFault::AllRequests]));
+    world.workload.mounts[at].iter().for_each(|mount| mount.link.set_disk_fault(Some(fault)));
+}
+
 /// Kills a few FUSE servers in a row: often one that has just written, or one that is resuming.
 fn kill_servers(world: &mut World) {
     let token: u64 = world.config.token.as_nanos() as u64;
@@ -215,6 +224,8 @@ fn break_connections(world: &mut World) {
 /// disk.
 fn settle(world: &mut World, token: u64) {
     heal_all(world);
+    world.workload.links().for_each(|link| link.set_disk_fault(None));
+    world.workload.links().filter(|link| link.has_disk_error()).for_each(|link| link.give(Command::Unmount));
     world.workload.site.progress.with(|progress| progress.is_finishing = true);
     begin_round(world);
     let deadline: u64 = world.time() + SETTLE_TOKENS * token * world.nodes().len() as u64 + SETTLE_CALLS_NS;

@@ -1,10 +1,11 @@
 //! The connections of a shared mount: to the lock manager, and to the kernel's caches.
 
-use std::sync::{Arc, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
 use threads::{Condvar, MutexGuard};
 
+use crate::file_system::FileSystem;
 use crate::lock_dlm::LockDlm;
 
 /// The name of the threads that call `CacheInvalidator::invalidate_pages`. They do no disk I/O.
@@ -32,6 +33,7 @@ pub trait CacheInvalidator: Send + Sync {
 #[derive(Default)]
 pub(crate) struct Cluster {
     dlm: Option<Arc<LockDlm>>,
+    file_system: Weak<FileSystem>,
     is_spectator: bool,
     invalidator: OnceLock<Box<dyn CacheInvalidator>>,
     /// Signalled when the state of a glock changes. Used with the mutex of the in-core state.
@@ -39,8 +41,18 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    pub fn new(dlm: Arc<LockDlm>, is_spectator: bool) -> Self {
-        Self { dlm: Some(dlm), is_spectator, ..Self::default() }
+    pub fn new(dlm: Arc<LockDlm>, file_system: Weak<FileSystem>, is_spectator: bool) -> Self {
+        Self { dlm: Some(dlm), file_system, is_spectator, ..Self::default() }
+    }
+
+    /// The mount, for passing to another thread, or `None` on a single-node mount.
+    pub fn file_system(&self) -> Option<Arc<FileSystem>> {
+        self.file_system.upgrade()
+    }
+
+    /// Whether nodes with the kernel's GFS2 may share the file system.
+    pub fn has_kernel_peers(&self) -> bool {
+        self.dlm().is_some_and(LockDlm::has_kernel_peers)
     }
 
     /// Whether this node must not write, not even to replay a journal.

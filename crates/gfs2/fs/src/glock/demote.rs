@@ -33,8 +33,8 @@ impl FileSystem {
         });
         self.spawn("gfs2-demote", move |fs| {
             let ended: Result<(), Error> = fs.demote_loop(&for_demotions);
-            // After a withdraw, this makes the other nodes recover this node's journal.
-            for_demotions.leave(false);
+            // The loop ends after a withdraw, or once this node has left.
+            fs.leave_for_recovery(&for_demotions);
             ended
         });
     }
@@ -49,6 +49,7 @@ impl FileSystem {
         self.cluster.notify();
         if is_referenced {
             self.cluster.with_invalidator(|kernel| kernel.evict_inode(name.number));
+            self.unlinked.examine_after_eviction(name.number);
         }
     }
 

@@ -40,8 +40,8 @@ impl FileSystem {
         if before != Some(LockMode::Exclusive) {
             self.relock_freeze_glock(dlm, LockMode::Exclusive)?;
         }
-        if epoch.is_none() || dlm.recovered_epoch() != epoch {
-            // A node may have failed before it was frozen.
+        if dlm.has_kernel_peers() || epoch.is_none() || dlm.recovered_epoch() != epoch {
+            // A node may have failed or withdrawn before it was frozen.
             self.wait_for_clean_journals(dlm)?;
         }
         self.finish_freeze_glock(LockMode::Exclusive)
@@ -74,6 +74,7 @@ impl FileSystem {
         self.relock_freeze_glock(dlm, LockMode::Shared)?;
         let mut core: MutexGuard<'_, Core> = self.core()?;
         core.gate.lift(Closure::Freeze);
+        self.resume_mappings(&mut core);
         core.glocks
             .iter_mut()
             .for_each(|glocks| glocks.finish_change(LockName::FREEZE, Some(LockMode::Shared)));

@@ -18,6 +18,11 @@ use crate::transaction::state::Core;
 /// Beside kernel nodes, how long an operation at first waits for a glock while it holds others.
 const FIRST_HOLD_AND_WAIT: Duration = Duration::from_millis(50);
 
+/// For this many back-offs, the timeout stays below the time for which the kernel's rename(2) waits for a glock
+/// before it fails with ESTALE (`gfs2_glock_async_wait`).
+const SHORT_BACK_OFFS: u32 = 10;
+const SHORT_HOLD_AND_WAIT_MAX: Duration = Duration::from_millis(300);
+
 /// The delay before retrying the lookup of an inode that another node is deleting.
 const IOPEN_RETRY_DELAY: Duration = Duration::from_millis(1);
 
@@ -62,12 +67,13 @@ impl<'a> GlockHolders<'a> {
 ///
 /// The kernel's GFS2 locks a directory before its entries, whatever their addresses, so a kernel node may hold
 /// the next glock and wait for one of these. They are therefore dropped after a timeout, and acquired again
-/// later. The timeout doubles each time, so that an operation also completes if all handovers are slow. It
+/// later. The timeout grows, so that an operation also completes if all handovers are slow. It
 /// stays short while the operation itself is out of lock order, or two such nodes would swap glocks forever.
 struct Acquisition<'a> {
     holders: GlockHolders<'a>,
     /// `None` if all nodes acquire glocks in the same order.
     timeout: Option<Duration>,
+    back_offs: u32,
     /// When the wait for the current glock began.
     since: Instant,
     /// The current glock precedes one that the operation holds.
@@ -82,6 +88,7 @@ impl<'a> Acquisition<'a> {
         Self {
             holders: GlockHolders::empty(fs),
             timeout,
+            back_offs: 0,
             since: Instant::now(),
             is_out_of_order: false,
             ignores_block: false,
@@ -99,7 +106,10 @@ impl<'a> Acquisition<'a> {
         if self.time_left().is_some() {
             self.holders = GlockHolders::empty(self.holders.fs);
             if !self.is_out_of_order {
-                self.timeout = self.timeout.map(|timeout| timeout.saturating_mul(2));
+                self.back_offs += 1;
+                let limit: Duration =
+                    if self.back_offs < SHORT_BACK_OFFS { SHORT_HOLD_AND_WAIT_MAX } else { Duration::MAX };
+                self.timeout = self.timeout.map(|timeout| timeout.saturating_mul(2).min(limit));
             }
         }
     }

@@ -7,16 +7,24 @@
 
 use std::time::Duration;
 
-use threads::MutexGuard;
+use threads::{Instant, MutexGuard};
 
+use super::holder::GlockHolders;
 use super::name::{LockMode, LockName};
+use super::table::GlockTable;
 use crate::error::Error;
 use crate::file_system::FileSystem;
+use crate::inode::io_lock::IoGuard;
 use crate::transaction::state::Core;
 
 /// How long a read waits to let a repeated invalidation finish. It must be bounded, because the invalidation
 /// may be waiting for that read.
 const READER_BACKOFF: Duration = Duration::from_millis(2);
+
+/// How long mappings pause for a freeze. All nodes should be frozen by then, and reads must not wait for the thaw.
+const MAPPING_PAUSE: Duration = Duration::from_secs(10);
+
+const PAUSE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl FileSystem {
     /// Reads file data at `offset` for the kernel's page cache, and records that it must be invalidated
@@ -32,11 +40,53 @@ impl FileSystem {
         let core: MutexGuard<'_, Core> = self.cluster.wait_while(self.core()?, READER_BACKOFF, is_retrying);
         let is_mapped: bool = core.glocks.as_ref().is_some_and(|glocks| glocks.is_mapped(ino));
         drop(core);
-        let _guard = self.lock_inode(ino, if is_mapped { LockMode::Exclusive } else { LockMode::Shared })?;
-        if let Some(glocks) = self.core()?.glocks.as_mut() {
-            glocks.note_page_read(name);
-        }
+        let mode: LockMode = if is_mapped { LockMode::Exclusive } else { LockMode::Shared };
+        let is_paused = |glocks: &GlockTable| glocks.is_page_read_paused(ino, Instant::now());
+        let _guard = self.lock_inode_unless(ino, mode, is_paused, |glocks| glocks.note_page_read(name))?;
         self.read_locked(ino, offset, into)
+    }
+
+    /// Locks an inode and applies `transition`, at a time when `is_paused` returns false.
+    fn lock_inode_unless(
+        &self,
+        ino: u64,
+        mode: LockMode,
+        is_paused: impl Fn(&GlockTable) -> bool,
+        transition: impl FnMut(&mut GlockTable),
+    ) -> Result<(IoGuard<'_>, GlockHolders<'_>), Error> {
+        loop {
+            let guard: (IoGuard<'_>, GlockHolders<'_>) = self.lock_inode(ino, mode)?;
+            let mut core: MutexGuard<'_, Core> = self.core()?;
+            if !core.glocks.as_ref().is_some_and(&is_paused) {
+                core.glocks.iter_mut().for_each(transition);
+                return Ok(guard);
+            }
+            drop(core);
+            drop(guard);
+            while self.core()?.glocks.as_ref().is_some_and(&is_paused) {
+                threads::sleep(PAUSE_POLL_INTERVAL);
+            }
+        }
+    }
+
+    /// Writes back the pages of mapped files before a freeze, and keeps new ones from being cached for a while. A
+    /// frozen node cannot release the glock of a file with dirty pages, and a kernel node that waits for that glock
+    /// in write(2) cannot freeze.
+    pub(crate) fn pause_mappings<'a>(&self, mut core: MutexGuard<'a, Core>) -> MutexGuard<'a, Core> {
+        core.glocks.iter_mut().for_each(|glocks| glocks.pause_mappings(Some(Instant::now() + MAPPING_PAUSE)));
+        let has_pages = |glocks: &mut GlockTable| {
+            glocks.are_mappings_paused(Instant::now()) && glocks.request_demote_of_mapped()
+        };
+        while core.glocks.as_mut().is_some_and(has_pages) {
+            self.cluster.notify();
+            core = self.cluster.wait(core, PAUSE_POLL_INTERVAL);
+        }
+        core
+    }
+
+    /// Ends `pause_mappings` early, on a thaw.
+    pub(crate) fn resume_mappings(&self, core: &mut Core) {
+        core.glocks.iter_mut().for_each(|glocks| glocks.pause_mappings(None));
     }
 
     /// Returns whether the kernel may have cached pages of the inode. Always false unless the mount is
@@ -59,10 +109,10 @@ impl FileSystem {
     /// If the file system has withdrawn.
     pub fn add_mapping(&self, ino: u64) -> Result<(), Error> {
         if self.is_shared() {
-            let _guard = self.lock_inode(ino, LockMode::Exclusive)?;
-            if let Some(glocks) = self.core()?.glocks.as_mut() {
-                glocks.add_mapping(ino);
-            }
+            let is_paused = |glocks: &GlockTable| {
+                glocks.are_mappings_paused(Instant::now()) && glocks.has_cached_pages(LockName::inode(ino))
+            };
+            self.lock_inode_unless(ino, LockMode::Exclusive, is_paused, |glocks| glocks.add_mapping(ino))?;
         }
         Ok(())
     }

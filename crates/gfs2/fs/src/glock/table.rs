@@ -121,6 +121,8 @@ pub(crate) struct GlockTable {
     idle_inodes: VecDeque<u64>,
     /// For each inode, the number of open files through which its pages may be modified by a mapping.
     mapped: FxHashMap<u64, u32>,
+    /// Until this time, mapped files without cached pages get none.
+    mappings_paused_until: Option<Instant>,
     /// The glocks that the latest attempt at a file system operation has used, possibly with duplicates.
     used: Vec<LockName>,
 }

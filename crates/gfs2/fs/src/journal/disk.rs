@@ -192,6 +192,9 @@ impl Journal {
             }
             Ok(())
         })?;
+        // The journal's node may have grown the file system.
+        let device_blocks: u64 =
+            device.measure().map_err(|source| self.io_error(source))? >> self.size.shift();
         let mut stats = ReplayStats { revokes: revoked.len(), ..ReplayStats::default() };
         self.walk(device, last, |at, block, kind, length, count| {
             let words: Vec<u64> = words(&block[DESCRIPTOR_BYTES..]).collect();
@@ -211,7 +214,7 @@ impl Journal {
                 if revoked.get(&addr).is_some_and(|revoke| position < *revoke) {
                     continue;
                 }
-                if addr >= device.size_bytes() >> self.size.shift() {
+                if addr >= device_blocks {
                     let why = Malformed::new("log descriptor", "address", addr, "a block of the device");
                     return Err(self.corrupt_at(at)(why));
                 }

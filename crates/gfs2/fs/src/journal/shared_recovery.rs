@@ -10,12 +10,13 @@
 use std::sync::{Arc, PoisonError};
 
 use gfs2_format::log::{LogHeader, UNMOUNT};
+use rustix::io::Errno;
 use threads::{Mutex, MutexGuard};
 
 use crate::error::Error;
 use crate::file_system::FileSystem;
 use crate::glock::holder::RecoveryHolder;
-use crate::glock::name::{LockMode, LockName};
+use crate::glock::name::{LockKind, LockMode, LockName};
 use crate::lock_dlm::LockDlm;
 use crate::lock_dlm::control::CONTROL_POLL_INTERVAL;
 use crate::lock_dlm::recovery::PendingRecovery;
@@ -131,14 +132,18 @@ impl FileSystem {
 
     /// Returns those of the journals `listed` that have nothing left to replay.
     fn replay_listed_journals(&self, dlm: &LockDlm, listed: &[u32]) -> Result<Vec<u32>, OpenError> {
-        if listed.is_empty() || self.cluster.is_spectator() {
+        if listed.is_empty() {
             return Ok(Vec::new());
         }
         let files: SystemFiles = self.current_system_files()?;
         let mut recovered: Vec<u32> = Vec::new();
         for jid in listed {
             // A node whose slot has no journal cannot have mounted.
-            if files.nodes.get(*jid as usize).map_or(Ok(true), |node| self.try_replay(dlm, node))? {
+            let recover = |node: &NodeFiles| match self.cluster.is_spectator() {
+                true => Ok(node.journal.find_head(&*self.device)?.flags.get() & UNMOUNT != 0),
+                false => self.try_replay(dlm, node),
+            };
+            if files.nodes.get(*jid as usize).map_or(Ok(true), recover)? {
                 recovered.push(*jid);
             }
         }
@@ -149,6 +154,7 @@ impl FileSystem {
     fn try_replay(&self, dlm: &LockDlm, node: &NodeFiles) -> Result<bool, OpenError> {
         let jid: u32 = node.journal.jid;
         let mut replayed: MutexGuard<'_, Vec<(NodeFiles, LogHeader)>> = self.replayed.lock();
+        self.check_not_withdrawn()?;
         if jid == dlm.journal_id() || replayed.iter().any(|(node, _)| node.journal.jid == jid) {
             return Ok(true);
         }
@@ -206,6 +212,13 @@ impl FileSystem {
             }
         }
         Ok(())
+    }
+
+    /// Lets other nodes recover this node's journal, and those that it was recovering. It must have stopped writing.
+    pub(crate) fn release_journal_locks(&self, dlm: &LockDlm) -> Result<(), Errno> {
+        let mut replayed: MutexGuard<'_, Vec<(NodeFiles, LogHeader)>> = self.replayed.lock();
+        replayed.clear();
+        dlm.unlock_all(LockKind::Journal)
     }
 
     /// Blocks until every journal is clean. All running nodes must be frozen.

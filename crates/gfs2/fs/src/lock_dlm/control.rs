@@ -73,6 +73,23 @@ impl LockDlm {
         self.unlock_control(lvb).map(|()| lvb)
     }
 
+    /// Has this node fenced if the mount ends with a dirty journal. Kernel nodes would not replay it otherwise.
+    pub(crate) fn require_fencing(&self) -> Result<(), Errno> {
+        if self.has_kernel_peers { self.connection.send(&ClientRequest::RequireFencing) } else { Ok(()) }
+    }
+
+    /// Makes all other nodes replay the journals that they can lock, through a blocking callback on the live lock.
+    /// This node no longer counts as mounted.
+    pub(crate) fn request_replay(&self) -> Result<(), Errno> {
+        self.convert(LockName::MOUNTED, Mode::Nl, None)?;
+        self.try_mode(LockName::LIVE, Mode::Ex, Flags::NO_QUEUE_BAST).map(drop)
+    }
+
+    /// Returns whether no other node has the file system mounted. The next to mount then replays all journals.
+    pub(crate) fn is_last_mounted(&self) -> Result<bool, Errno> {
+        self.try_mode(LockName::MOUNTED, Mode::Ex, Flags::default())
+    }
+
     /// A spectator cannot replay journals, so the next node must not take it for a mounted one.
     fn announce_mounted(&self, is_spectator: bool) -> Result<(), Errno> {
         self.convert(LockName::MOUNTED, if is_spectator { Mode::Nl } else { Mode::Pr }, None).map(drop)

@@ -1,9 +1,10 @@
 //! Holds back writes to the device while this node has no write lease.
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError};
 
 use block::Device;
+use threads::MutexGuard;
 
 use super::{LockDlm, State};
 
@@ -34,7 +35,7 @@ impl Device for LeasedDevice {
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        self.dlm.wait_for_lease()?;
+        let _write: Write<'_> = self.dlm.begin_write()?;
         self.device.write_at(bytes, offset)
     }
 
@@ -43,12 +44,32 @@ impl Device for LeasedDevice {
     }
 
     fn discard(&self, offset: u64, len: u64) -> io::Result<()> {
-        self.dlm.wait_for_lease()?;
+        let _write: Write<'_> = self.dlm.begin_write()?;
         self.device.discard(offset, len)
     }
 
     fn will_read(&self, offset: u64, len: u64) {
         self.device.will_read(offset, len);
+    }
+}
+
+/// Invariant: this node keeps its locks until no write is in progress.
+#[derive(Debug, Default)]
+pub(super) struct Writes {
+    in_progress: u32,
+    is_stopped: bool,
+}
+
+/// Counts a write as in progress until dropped.
+struct Write<'a>(&'a LockDlm);
+
+impl Drop for Write<'_> {
+    fn drop(&mut self) {
+        let writes: &mut Writes = &mut self.0.state().writes;
+        writes.in_progress -= 1;
+        if writes.is_stopped {
+            self.0.lease_renewed.notify_all();
+        }
     }
 }
 
@@ -61,13 +82,30 @@ impl State {
 impl LockDlm {
     /// Returns whether this node is connected and has a valid write lease.
     pub fn may_write(&self) -> bool {
-        let state: threads::MutexGuard<'_, State> = self.state();
+        let state: MutexGuard<'_, State> = self.state();
         state.is_connected() && state.has_lease()
     }
 
+    /// Makes all further writes fail, and blocks until those in progress have ended.
+    pub(crate) fn stop_writes(&self) {
+        let mut state: MutexGuard<'_, State> = self.state();
+        state.writes.is_stopped = true;
+        self.lease_renewed.notify_all();
+        let waited = self.lease_renewed.wait_while(state, |state| state.writes.in_progress > 0);
+        drop(waited.unwrap_or_else(PoisonError::into_inner));
+    }
+
     /// Blocks until this node has a valid write lease, or fails if it was evicted.
-    fn wait_for_lease(&self) -> io::Result<()> {
-        self.wait_for(&self.lease_renewed, |state| state.has_lease().then_some(()))
-            .map_err(|_| io::Error::other("this node was evicted from the cluster and has lost its locks"))
+    fn begin_write(&self) -> io::Result<Write<'_>> {
+        let admit = |state: &mut State| {
+            let is_admitted: bool = !state.writes.is_stopped && state.has_lease();
+            state.writes.in_progress += u32::from(is_admitted);
+            (is_admitted || state.writes.is_stopped).then_some(is_admitted)
+        };
+        match self.wait_for(&self.lease_renewed, admit) {
+            Ok(true) => Ok(Write(self)),
+            Ok(false) => Err(io::Error::other("this node is leaving the lockspace")),
+            Err(_) => Err(io::Error::other("this node was evicted from the cluster and has lost its locks")),
+        }
     }
 }

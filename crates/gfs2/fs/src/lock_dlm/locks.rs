@@ -143,6 +143,13 @@ impl LockDlm {
         self.demote(name, None, EMPTY_LVB)
     }
 
+    /// Releases all locks of one kind. No other thread may be using them.
+    pub(crate) fn unlock_all(&self, kind: LockKind) -> Result<(), Errno> {
+        let names: Vec<LockName> =
+            self.state().locks.ids.keys().copied().filter(|name| name.kind == kind).collect();
+        names.into_iter().try_for_each(|name| self.unlock(name))
+    }
+
     pub(super) fn lock_id(&self, name: LockName) -> Option<u64> {
         self.state().locks.ids.get(&name).copied()
     }

@@ -77,7 +77,7 @@ impl LockDlm {
     /// Takes over the locks of the daemon that called `allow_resume` with `token` and `store`.
     ///
     /// # Errors
-    /// If the lock manager has discarded those locks, or the connection ends.
+    /// If the lock manager has discarded those locks, that daemon had withdrawn, or the connection ends.
     pub fn resume(
         connection: Box<dyn DlmConnection>,
         token: u64,
@@ -97,6 +97,10 @@ impl LockDlm {
             state.locks.insert(*name, *lock);
         }
         let dlm: Arc<Self> = Self::start(connection, membership, state, later_events)?;
+        if dlm.lock_id(LockName::journal(dlm.journal_id())).is_none() {
+            dlm.leave(false);
+            return Err(JoinError::Withdrawn);
+        }
         let glocks: InheritedGlocks =
             dlm.adopt_locks(&locks, &*store).map_err(|_| JoinError::Disconnected)?;
         Ok((dlm, glocks))

@@ -1,10 +1,12 @@
 //! Stops changes and leaves a clean journal: for a freeze, a switch to read-only, and unmount.
 
 use std::cell::Cell;
+use std::sync::{Arc, PoisonError};
+use std::time::Duration;
 
 use gfs2_format::log::{FLUSH_FREEZE, FLUSH_SHUTDOWN};
 use rustix::io::Errno;
-use threads::{MutexGuard, thread_local};
+use threads::{Condvar, Mutex, MutexGuard, thread_local};
 
 use crate::error::Error;
 use crate::file_system::FileSystem;
@@ -14,6 +16,8 @@ use crate::transaction::state::Core;
 /// How often `quiesce` tries to bring the local statfs changes to zero while other threads keep writing. A
 /// remainder is harmless.
 const STATFS_SYNC_TRIES: u32 = 8;
+
+const FREEZE_SYNC_TIMEOUT: Duration = Duration::from_secs(5);
 
 thread_local! {
     /// Whether the current thread has a `Writer` that the write gate counts.
@@ -69,6 +73,9 @@ impl FileSystem {
             return Err(Error::Refused(Errno::ROFS));
         }
         core.gate.check_open().map_err(Error::Refused)?;
+        if closure == Closure::Freeze && self.cluster.has_kernel_peers() {
+            core = self.pause_mappings(core);
+        }
         core.gate.begin_drain();
         drop(core);
         let closed: Result<(), Error> = self.sync_and_close_gate(closure);
@@ -84,16 +91,37 @@ impl FileSystem {
     fn sync_and_close_gate(&self, closure: Closure) -> Result<(), Error> {
         self.wait_for_gate(|gate| !gate.has_writers())?;
         for tries_left in (0..STATFS_SYNC_TRIES).rev() {
-            self.sync_quotas()?;
-            self.sync_statfs()?;
+            let is_late: bool = !self.sync_counters(closure)?;
             let mut core: MutexGuard<'_, Core> = self.core()?;
             core.gate.check_open().map_err(Error::Refused)?;
-            if core.statfs.is_synced() || tries_left == 0 {
+            if core.statfs.is_synced() || is_late || tries_left == 0 {
                 core.gate.close(closure);
                 break;
             }
         }
         Ok(())
+    }
+
+    /// Syncs quotas and statfs. Returns false if a freeze cannot wait for that any longer: a frozen kernel node may
+    /// hold their glocks until the thaw, in its quota daemon.
+    fn sync_counters(&self, closure: Closure) -> Result<bool, Error> {
+        let sync = |fs: &Self| fs.sync_quotas().and_then(|()| fs.sync_statfs());
+        let may_block: bool = closure == Closure::Freeze && self.cluster.has_kernel_peers();
+        let Some(fs) = self.cluster.file_system().filter(|_| may_block) else {
+            return sync(self).map(|()| true);
+        };
+        let is_done: Arc<(Mutex<bool>, Condvar)> = Arc::default();
+        let for_thread: Arc<(Mutex<bool>, Condvar)> = Arc::clone(&is_done);
+        fs.spawn("gfs2-quota", move |fs| {
+            // The periodic sync repeats one that fails.
+            let _ = sync(fs);
+            *for_thread.0.lock().unwrap_or_else(PoisonError::into_inner) = true;
+            for_thread.1.notify_all();
+            Ok(())
+        });
+        let guard: MutexGuard<'_, bool> = is_done.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let waited = is_done.1.wait_timeout_while(guard, FREEZE_SYNC_TIMEOUT, |is_done| !*is_done);
+        Ok(*waited.unwrap_or_else(PoisonError::into_inner).0)
     }
 
     /// Switches between read-only and read-write. Switching to read-only leaves a clean journal.
@@ -129,6 +157,7 @@ impl FileSystem {
         self.release_freeze_glock(&mut core)?;
         let was_frozen = core.gate.lift(Closure::Freeze);
         core.record_frozen(false)?;
+        self.resume_mappings(&mut core);
         drop(core);
         self.notify_gate_changed();
         if was_frozen { Ok(()) } else { Err(Error::Refused(Errno::INVAL)) }
@@ -140,8 +169,10 @@ impl FileSystem {
     /// If the file system has withdrawn.
     pub fn close(&self) -> Result<(), Error> {
         let closed: Result<(), Error> = self.stop_writing();
-        if let Some(dlm) = self.cluster.dlm() {
-            dlm.leave(closed.is_ok());
+        match self.cluster.dlm() {
+            Some(dlm) if closed.is_ok() => dlm.leave(true),
+            Some(dlm) => self.leave_for_recovery(dlm),
+            None => {}
         }
         closed
     }

@@ -32,46 +32,48 @@ impl FileSystem {
         options: &Options,
         dlm: Arc<LockDlm>,
     ) -> Result<Arc<Self>, OpenError> {
-        Self::mount_shared(device, options, &dlm).inspect_err(|_| dlm.leave(false))
+        let superblock: Superblock = read_superblock(&*device).inspect_err(|_| dlm.leave(false))?;
+        let fs: Arc<Self> = Self::new_shared(device, &superblock, options, &dlm);
+        fs.mount_shared(&superblock, options, &dlm).inspect_err(|_| fs.leave_for_recovery(&dlm))?;
+        Ok(fs)
     }
 
     fn mount_shared(
-        device: Box<dyn Device>,
+        self: &Arc<Self>,
+        superblock: &Superblock,
         options: &Options,
         dlm: &Arc<LockDlm>,
-    ) -> Result<Arc<Self>, OpenError> {
-        let superblock: Superblock = read_superblock(&*device)?;
+    ) -> Result<(), OpenError> {
         if !dlm.try_lock(LockName::LIVE, LockMode::Shared)? {
             return Err(OpenError::MountedNolock);
         }
-        let fs: Arc<Self> = Self::new_shared(device, &superblock, options, dlm);
         let master: u64 = superblock.master_dir.addr.get();
-        let statfs: u64 = fs.read_system_files(master)?.statfs;
-        let mut core: MutexGuard<'_, Core> = fs.core()?;
+        let statfs: u64 = self.read_system_files(master)?.statfs;
+        let mut core: MutexGuard<'_, Core> = self.core()?;
         (core.system_inodes.master, core.system_inodes.statfs) = (master, statfs);
         core.enable_glocks();
         drop(core);
-        fs.start_glock_threads(dlm);
+        self.start_glock_threads(dlm);
         if dlm.has_kernel_peers() {
-            fs.recover_beside_kernel_nodes(dlm, master)?;
+            self.recover_beside_kernel_nodes(dlm, master)?;
         } else {
-            fs.hold_freeze_glock(dlm)?;
-            fs.recover_under_mount_lock(dlm, &dlm.next_recovery()?, true)?;
-            fs.start_recovery_thread(dlm);
+            self.hold_freeze_glock(dlm)?;
+            self.recover_under_mount_lock(dlm, &dlm.next_recovery()?, true)?;
+            self.start_recovery_thread(dlm);
         }
-        let files: SystemFiles = fs.read_system_files(master)?;
+        let files: SystemFiles = self.read_system_files(master)?;
         let own: &NodeFiles = files.node(dlm.journal_id())?;
-        fs.pin_own_files(own)?;
-        fs.load_statfs(&files, own)?;
+        self.pin_own_files(own)?;
+        self.load_statfs(&files, own)?;
         if !options.spectator {
-            let head: LogHeader = own.journal.find_head(&*fs.device)?;
-            fs.start_journal(own, &head)?;
+            let head: LogHeader = own.journal.find_head(&*self.device)?;
+            dlm.require_fencing()?;
+            self.start_journal(own, &head)?;
         }
-        fs.core()?.rgrps.set_node_share(dlm.journal_id(), files.nodes.len());
-        fs.finish_open(&superblock, &files, options)?;
-        fs.check_size()?;
-        fs.release_freeze_glock(&mut *fs.core()?)?;
-        Ok(fs)
+        self.core()?.rgrps.set_node_share(dlm.journal_id(), files.nodes.len());
+        self.finish_open(superblock, &files, options)?;
+        self.check_size()?;
+        Ok(self.release_freeze_glock(&mut *self.core()?)?)
     }
 
     pub(super) fn new_shared(
@@ -82,8 +84,10 @@ impl FileSystem {
     ) -> Arc<Self> {
         let device: Arc<LeasedDevice> = Arc::new(LeasedDevice::new(device, Arc::clone(dlm)));
         let mut fs: Self = Self::new(device, Geometry::new(superblock.block_size()), options.memory_bytes);
-        fs.cluster = Cluster::new(Arc::clone(dlm), options.spectator);
-        Arc::new(fs)
+        Arc::new_cyclic(|own| {
+            fs.cluster = Cluster::new(Arc::clone(dlm), own.clone(), options.spectator);
+            fs
+        })
     }
 
     pub(super) fn pin_own_files(&self, own: &NodeFiles) -> Result<(), Error> {

@@ -5,6 +5,7 @@ use rustix::io::Errno;
 
 use crate::error::Error;
 use crate::file_system::FileSystem;
+use crate::glock::name::{LockMode, LockName};
 use crate::inode::attributes::{AttributeChanges, Attributes, NewInode};
 use crate::inode::directory::listing::DirectoryEntry;
 use crate::inode::namespace::RenameMode;
@@ -56,6 +57,9 @@ impl FileSystem {
     /// Lists a directory like `list`, with the attributes of every entry but `.` and `..`. The dinodes are
     /// read in one batch.
     ///
+    /// Beside kernel nodes, it omits the attributes of inodes whose glocks this node lacks. A kernel node takes up to
+    /// 200 ms to hand over a glock that it is using.
+    ///
     /// # Errors
     /// ENOTDIR.
     pub fn list_with_attributes(
@@ -64,14 +68,17 @@ impl FileSystem {
         from: u64,
         max: usize,
     ) -> Result<Vec<(DirectoryEntry, Option<Attributes>)>, Error> {
-        let has_attributes = |entry: &DirectoryEntry| !matches!(&entry.name[..], b"." | b"..");
+        let waits_for_glocks: bool = !self.cluster.has_kernel_peers();
         self.run(|tx| {
-            let entries = tx.list(dir, from, max)?;
-            let inodes: Vec<u64> =
-                entries.iter().filter(|entry| has_attributes(entry)).map(|entry| entry.ino).collect();
-            tx.prefetch_inodes(&inodes)?;
-            let with_attributes = entries.into_iter().map(|entry| {
-                let inode = has_attributes(&entry).then(|| tx.attributes(entry.ino)).transpose()?;
+            let entries: Vec<DirectoryEntry> = tx.list(dir, from, max)?;
+            let described = |entry: &DirectoryEntry| {
+                let is_dot: bool = matches!(&entry.name[..], b"." | b"..");
+                (!is_dot && (waits_for_glocks || tx.has_inode_glocks(entry.ino))).then_some(entry.ino)
+            };
+            let inodes: Vec<Option<u64>> = entries.iter().map(described).collect();
+            tx.prefetch_inodes(&inodes.iter().flatten().copied().collect::<Vec<u64>>())?;
+            let with_attributes = entries.into_iter().zip(inodes).map(|(entry, ino)| {
+                let inode: Option<Attributes> = ino.map(|ino| tx.attributes(ino)).transpose()?;
                 Ok((entry, inode))
             });
             with_attributes.collect()
@@ -114,7 +121,12 @@ impl FileSystem {
         to: (u64, &[u8]),
         how: RenameMode,
     ) -> Result<Option<u64>, Error> {
-        self.run(|tx| tx.rename(from, to, how))
+        // The kernel takes this glock for files too, and fails with ESTALE if it races for the directories.
+        let is_serialized: bool = from.0 != to.0 && self.cluster.has_kernel_peers();
+        self.run(|tx| {
+            tx.require_glocks(is_serialized.then_some((LockName::RENAME, LockMode::Exclusive)).as_slice())?;
+            tx.rename(from, to, how)
+        })
     }
 
     /// Returns the target of a symbolic link.

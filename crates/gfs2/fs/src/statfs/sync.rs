@@ -7,7 +7,6 @@ use super::counters::{Statfs, Statistics};
 use crate::error::Error;
 use crate::file_system::FileSystem;
 use crate::glock::name::{LockMode, LockName};
-use crate::lock_dlm::LockDlm;
 
 impl FileSystem {
     /// Returns the usage counters, including this node's changes. Other nodes' changes appear only after a
@@ -53,7 +52,7 @@ impl FileSystem {
     /// A kernel node changes the `statfs` file without its glock when it recovers a journal, so beside kernel
     /// nodes the file is not kept cached (`GL_NOCACHE`).
     pub(crate) fn release_statfs_glock(&self) {
-        if self.cluster.dlm().is_some_and(LockDlm::has_kernel_peers) {
+        if self.cluster.has_kernel_peers() {
             let statfs: u64 = self.core_unchecked().system_inodes.statfs;
             self.request_demote(LockName::inode(statfs), LockMode::Exclusive);
         }

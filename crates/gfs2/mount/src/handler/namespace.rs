@@ -65,11 +65,15 @@ impl Handler {
             }
             made => made?,
         };
+        self.open_created(&inode, args.flags)
+    }
+
+    pub(super) fn open_created(&self, inode: &Attributes, flags: u32) -> Outcome {
         self.fs.inc_lookup_count(inode.ino);
         // Opening may wait for other nodes, which makes the attributes uncacheable, so build the entry
         // afterwards.
-        let open = self.open_reply(inode.ino, args.flags)?;
-        Ok(Answer::Created(CreateOut { entry: self.entry(&inode), open }))
+        let open = self.open_reply(inode.ino, flags)?;
+        Ok(Answer::Created(CreateOut { entry: self.entry(inode), open }))
     }
 
     pub(super) fn unlink(&self, dir: u64, name: &OsStr, is_directory: bool) -> Outcome {

@@ -6,6 +6,7 @@ use anyhow::{Context, ensure};
 
 use super::cluster::{Cluster, OPTIONS};
 use super::job::Job;
+use super::node::Node;
 use super::services::{mount, unmount};
 use super::space::{PROMPT_STATFS, Usage, await_usage};
 use super::workload::{COHERENT, Workload};
@@ -52,14 +53,31 @@ pub fn add_journal(cluster: &mut Cluster) -> anyhow::Result<()> {
     cluster.rejoin(3, third.implementation())?.run("rm -r $top/new").map(drop)
 }
 
+fn freeze_commands(node: &Node) -> [&'static str; 2] {
+    match node.is_kernel() {
+        true => ["fsfreeze --freeze $top", "fsfreeze --unfreeze $top"],
+        false => ["lockstep gfs2 freeze $top", "lockstep gfs2 thaw $top"],
+    }
+}
+
+/// No freeze may deadlock with writes, with dirty mapped pages, or with a kernel's quota daemon.
+pub fn freeze_in_turn(cluster: &mut Cluster) -> anyhow::Result<()> {
+    cluster.format_default()?;
+    cluster.mount_all(PROMPT_STATFS)?;
+    let mut workload: Workload = Workload::start(&cluster.nodes(), "data,mapped,names")?;
+    for node in cluster.nodes().iter().cycle().take(9) {
+        workload.advance(20)?;
+        node.run(&freeze_commands(node).join("; "))?;
+    }
+    workload.advance(20)?;
+    workload.check().map(drop)
+}
+
 /// While `actor` has the file system frozen, writers on `other` must wait, the disk must not change, and a
 /// copy of it must need no recovery. The second round shows that the thaw has restored every node's state.
 pub fn freeze(cluster: &mut Cluster, actor: usize, other: usize) -> anyhow::Result<()> {
     let (actor, other) = (cluster.node(actor), cluster.node(other));
-    let [freeze, thaw] = match actor.is_kernel() {
-        true => ["fsfreeze --freeze $top", "fsfreeze --unfreeze $top"],
-        false => ["lockstep gfs2 freeze $top", "lockstep gfs2 thaw $top"],
-    };
+    let [freeze, thaw] = freeze_commands(&actor);
     let copy = cluster.disk().with_file_name("frozen.img");
     cluster.format_and_mount()?;
     // No workloads that unlink: fsck.gfs2 would report the copy's unlinked inodes.

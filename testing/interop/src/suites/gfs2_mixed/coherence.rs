@@ -7,7 +7,7 @@ use super::node::Node;
 use super::workload::{COHERENT, Workload};
 
 /// The number of operations that the slowest node contributes to a history.
-const OPERATIONS: usize = 300;
+const OPERATIONS: usize = 600;
 
 /// Both orders of the nodes 1 and 2.
 pub fn both_ways(cluster: &Cluster) -> [(Arc<Node>, Arc<Node>); 2] {
@@ -25,7 +25,7 @@ pub fn side_by_side(cluster: &mut Cluster) -> anyhow::Result<()> {
         other.expect("ls $top", "")?;
     }
     let mut workload = Workload::start(&cluster.nodes(), COHERENT)?;
-    workload.advance(OPERATIONS / 3)?;
+    workload.advance(OPERATIONS / 6)?;
     workload.check().map(drop)
 }
 

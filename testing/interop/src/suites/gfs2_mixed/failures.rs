@@ -16,7 +16,7 @@ use super::services::mount;
 use super::workload::Workload;
 
 /// The operations that each worker must complete before and after a failure.
-const OPERATIONS: usize = 40;
+const OPERATIONS: usize = 80;
 
 /// Random operations in a directory that one node has to itself. The node keeps its locks, so its journal
 /// holds many transactions when it fails.

@@ -8,7 +8,8 @@ use anyhow::bail;
 /// Fragments of the kernel's messages about a withdraw, a failed assertion, inconsistent metadata, a stale
 /// value block, or a lock manager message that makes no sense to it.
 const KERNEL_FAULTS: &[&str] = &[
-    "withdraw",
+    "about to withdraw",
+    "File system withdrawn",
     "assertion",
     "Assertion",
     "fatal:",

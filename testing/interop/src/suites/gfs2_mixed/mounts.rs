@@ -63,3 +63,16 @@ pub fn refused(cluster: &mut Cluster, kernel: usize, ours: usize) -> anyhow::Res
     mount(&ours, OPTIONS)?;
     ours.expect("cat $top/other", "fine")
 }
+
+/// A spectator must see what `writer` does, also after that node has unmounted.
+pub fn spectator(cluster: &mut Cluster, writer: usize, spectator: usize) -> anyhow::Result<()> {
+    let (writer, spectator) = (cluster.node(writer), cluster.node(spectator));
+    cluster.format_default()?;
+    mount(&writer, OPTIONS)?;
+    mount(&spectator, "spectator")?;
+    writer.run("echo first >$top/first")?;
+    spectator.expect("cat $top/first", "first")?;
+    writer.run("echo last >$top/last")?;
+    unmount(&writer)?;
+    spectator.expect("cat $top/last", "last")
+}

@@ -70,7 +70,8 @@ pub fn deleted_while_open(cluster: &mut Cluster, holder: usize, deleter: usize) 
          cksum <&3; echo more >&4; cat <&3; stat -L -c 'links %h' /proc/self/fd/3",
     )?;
     job.await_output("open")?;
-    deleter.run("rm $top/file")?;
+    // The kernel would wait 5 s for the holder to close the file.
+    deleter.run("timeout 4 rm $top/file")?;
     fill(&deleter)?;
     deleter.run("rm $top/fill-*")?;
     std::fs::write(job.file("go"), "")?;

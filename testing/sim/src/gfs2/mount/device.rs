@@ -36,12 +36,21 @@ impl SimulatedDevice {
         self.site.disk.with(|disk| disk.image().check_range(offset, length))
     }
 
+    fn inject_error(&self, is_write: bool) -> io::Result<()> {
+        if self.lifeline.link.take_disk_error(is_write) {
+            self.site.trace(&self.lifeline.link, || "gets an I/O error".to_owned());
+            return Err(io::Error::other("the disk has failed"));
+        }
+        Ok(())
+    }
+
     fn wait_for_disk(&self) {
         threads::sleep(Duration::from_nanos(self.rng.with(|rng| rng.below(self.site.plan.disk_ns))));
     }
 
     fn change(&self, what: &str, offset: u64, change: Change) -> io::Result<()> {
         self.begin(what, offset, change.length())?;
+        self.inject_error(true)?;
         let fail = |when: &str| {
             let block: u64 = offset / u64::from(self.site.plan.template.block_bytes);
             self.site.fail(&self.lifeline.link, &format!("{what} block {block} {when}"));
@@ -81,6 +90,7 @@ impl Device for SimulatedDevice {
 
     fn read_at(&self, into: &mut [u8], offset: u64) -> io::Result<()> {
         self.begin("reads", offset, into.len() as u64)?;
+        self.inject_error(false)?;
         // The result is as old as the request, or as new as its completion.
         let is_late: bool = self.rng.with(|rng| rng.chance(50));
         if is_late {

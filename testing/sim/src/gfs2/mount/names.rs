@@ -6,7 +6,7 @@ use std::time::Duration;
 use gfs2_fs::{Attributes, Delivery, DirectoryEntry, Error, FileSystem, FileType, NewInode, RenameMode};
 use rustix::io::Errno;
 
-use super::kernel::{Inode, Version, tag_of};
+use super::kernel::{Inode, Version};
 use super::session::{Outcome, Session};
 use crate::gfs2::history::{CallId, Object, Register, Seen, Tag, Value};
 
@@ -199,10 +199,10 @@ impl Session {
         })
     }
 
-    /// Lists a directory with READDIRPLUS, and returns the tag for each name.
-    pub fn list(&self, directory: &Inode) -> Outcome<BTreeMap<u32, Tag>> {
+    /// Lists a directory with READDIRPLUS, and returns the tag for each name whose entry had attributes.
+    pub fn list(&self, directory: &Inode) -> Outcome<BTreeMap<u32, Option<Tag>>> {
         self.call(format_args!("list({directory:?})"), &[], |call| {
-            let mut found: BTreeMap<u32, Tag> = BTreeMap::new();
+            let mut found: BTreeMap<u32, Option<Tag>> = BTreeMap::new();
             let mut from: Option<u64> = Some(0);
             while let Some(cookie) = from {
                 from = self.supervisor.request(|request| {
@@ -210,7 +210,12 @@ impl Session {
                 })?;
             }
             for name in 0..self.site.plan.names {
-                self.judge_entry(call, (directory, name), found.get(&name).copied().unwrap_or(0));
+                match found.get(&name).copied().unwrap_or(Some(0)) {
+                    Some(tag) => self.judge_entry(call, (directory, name), tag),
+                    None => {
+                        self.judge(|history| history.check(call, register((directory, name)), Seen::NotZero))
+                    }
+                }
             }
             Ok(found)
         })
@@ -222,18 +227,21 @@ impl Session {
         fs: &FileSystem,
         directory: &Inode,
         cookie: u64,
-        found: &mut BTreeMap<u32, Tag>,
+        found: &mut BTreeMap<u32, Option<Tag>>,
     ) -> Result<Option<u64>, Error> {
         let since: Version = self.kernel.version();
         let entries: Vec<(DirectoryEntry, Option<Attributes>)> =
             fs.list_with_attributes(directory.ino, cookie, READDIR_BATCH)?;
         let is_cacheable: bool = count_lookups(fs, entries.iter().filter_map(|(_, inode)| inode.as_ref()));
-        for (entry, attributes) in &entries {
-            let Some(attributes) = attributes else { continue };
+        for (entry, attributes) in
+            entries.iter().filter(|(entry, _)| !matches!(&entry.name[..], b"." | b".."))
+        {
             match self.site.plan.number_of(&entry.name).filter(|name| !found.contains_key(name)) {
                 Some(name) => {
-                    self.enter((directory, name), attributes, is_cacheable.then_some(since));
-                    found.insert(name, tag_of(attributes));
+                    let enter = |attributes| {
+                        self.enter((directory, name), attributes, is_cacheable.then_some(since)).tag
+                    };
+                    found.insert(name, attributes.as_ref().map(enter));
                 }
                 None => self
                     .judge(|_| Err(format!("lists an unknown or repeated name in {directory:?}: {entry:?}"))),

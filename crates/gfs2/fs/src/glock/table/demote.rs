@@ -110,7 +110,7 @@ impl GlockTable {
     fn expire_idle_inodes(&mut self) {
         while self.idle_inodes.len() > IDLE_INODES_MAX {
             let ino: u64 = self.idle_inodes.pop_front().expect("the queue is not empty");
-            if self.glocks.get(&LockName::iopen(ino)).is_some_and(|iopen| !iopen.is_in_use()) {
+            if self.glocks.get(&LockName::iopen(ino)).is_none_or(|iopen| !iopen.is_in_use()) {
                 self.demote_requests.extend(
                     [LockName::inode(ino), LockName::iopen(ino)].map(|name| (name, LockMode::Exclusive)),
                 );
@@ -125,5 +125,21 @@ impl GlockTable {
         glock.holders -= 1;
         glock.is_changing = true;
         Some(LockMode::Shared).filter(|_| glock.is_in_use())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_glock_of_a_deleted_inode_expires() {
+        let mut table = GlockTable::default();
+        let glock = Glock { mode: Some(LockMode::Exclusive), ..Glock::default() };
+        table.glocks.insert(LockName::inode(0), glock);
+        table.idle_inodes.extend(0..=IDLE_INODES_MAX as u64);
+        let released: Vec<_> =
+            table.plan_demotions(Instant::now()).demotions.iter().map(|one| one.name).collect();
+        assert_eq!(released, [LockName::inode(0)]);
     }
 }

@@ -1,7 +1,9 @@
 //! The transitions that track what the kernel has cached under each glock: replies, lookups and pages.
 
+use threads::Instant;
+
 use super::{Glock, GlockTable, IDLE_INODES_MAX, PageCacheState};
-use crate::glock::name::{LockKind, LockName};
+use crate::glock::name::{LockKind, LockMode, LockName};
 
 impl GlockTable {
     /// Holds the inode and iopen glocks that the file system operation has just used, because its FUSE reply
@@ -80,6 +82,28 @@ impl GlockTable {
     /// Returns whether the inode's pages may be modified through a mapping.
     pub(in crate::glock) fn is_mapped(&self, ino: u64) -> bool {
         self.mapped.contains_key(&ino)
+    }
+
+    pub(in crate::glock) fn pause_mappings(&mut self, until: Option<Instant>) {
+        self.mappings_paused_until = until;
+    }
+
+    pub(in crate::glock) fn are_mappings_paused(&self, now: Instant) -> bool {
+        self.mappings_paused_until.is_some_and(|until| now < until)
+    }
+
+    /// Returns whether a read for the page cache must wait. One of a file with cached pages must not, because their
+    /// invalidation may be waiting for it.
+    pub(in crate::glock) fn is_page_read_paused(&self, ino: u64, now: Instant) -> bool {
+        self.are_mappings_paused(now) && self.is_mapped(ino) && !self.has_cached_pages(LockName::inode(ino))
+    }
+
+    /// Queues the glocks of all mapped files with cached pages for release. Returns whether there are any.
+    pub(in crate::glock) fn request_demote_of_mapped(&mut self) -> bool {
+        let names: Vec<LockName> = self.mapped.keys().map(|ino| LockName::inode(*ino)).collect();
+        names
+            .into_iter()
+            .fold(false, |any, name| self.request_demote_if_paged(name, LockMode::Exclusive) | any)
     }
 
     /// Returns whether the kernel may have pages under the glock.

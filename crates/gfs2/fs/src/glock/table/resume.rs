@@ -22,7 +22,8 @@ impl GlockTable {
                 page_cache: if may_have_pages { PageCacheState::Cached } else { PageCacheState::Empty },
                 has_unknown_lookups: name.kind == LockKind::Iopen,
                 has_unknown_pages: may_have_pages,
-                awaits_resends: is_visible && *mode == LockMode::Exclusive,
+                // A freeze would keep the resent requests from completing.
+                awaits_resends: is_visible && *mode == LockMode::Exclusive || *name == LockName::FREEZE,
                 ..Glock::default()
             };
             self.glocks.insert(*name, glock);

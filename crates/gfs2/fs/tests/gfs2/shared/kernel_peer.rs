@@ -2,11 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicI64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use cluster_api::dlm::{ClientEvent, ClientRequest, Flags, LockResult, Lvb, Mode};
 use gfs2_fs::{DlmConnection, FileType, LockKind, LockName, OpenError, QuotaId, RenameMode};
 
+use super::failing_device::{DiskPath, FailingDevice};
 use super::lock_manager::{Connection, LOCKSPACE, LockManager};
 use super::{Node, close_and_fsck};
 use crate::disk::Disk;
@@ -237,9 +240,10 @@ fn a_waiting_request_is_served_before_a_later_conversion() {
 }
 
 #[test]
-fn moving_a_directory_takes_the_rename_glock() {
+fn moving_to_another_directory_takes_the_rename_glock() {
     let (_, disk, node, mut peer) = one_of_each();
-    let [_, to] = ["a", "b"].map(|name| node.make(node.root, name, FileType::Directory).unwrap().ino);
+    node.make(node.root, "a", FileType::Regular).unwrap();
+    let to = node.make(node.root, "b", FileType::Directory).unwrap().ino;
     peer.set(RENAME, Mode::Ex);
     std::thread::scope(|scope| {
         let moving =
@@ -297,6 +301,58 @@ fn a_node_completes_a_deletion_that_a_peer_gave_up() {
         node.fs.unlink(node.root, b"file", false).unwrap();
         assert_eq!(peer.try_once(LockName { kind: LockKind::Iopen, number: file }), LockResult::Busy);
         eventually("the inode is freed", || node.fs.statfs().unwrap().inodes == before);
+        node.fs.stop_delete_worker();
+    });
+    close_and_fsck(&disk, [node]);
+}
+
+#[test]
+fn a_listing_does_not_wait_for_its_entries() {
+    let (_, disk, node, mut peer) = one_of_each();
+    let [_, taken] = ["a", "b"].map(|name| node.make(node.root, name, FileType::Regular).unwrap().ino);
+    peer.set(inode(taken), Mode::Ex);
+    let entries = node.fs.list_with_attributes(node.root, 0, 10).unwrap();
+    let described: BTreeMap<_, _> =
+        entries.iter().map(|(entry, inode)| (&entry.name[..], inode.is_some())).collect();
+    assert_eq!([&b"a"[..], b"b"].map(|name| described[name]), [true, false]);
+    close_and_fsck(&disk, [node]);
+}
+
+#[test]
+fn a_withdrawn_node_keeps_its_glocks_while_a_mounted_peer_has_not_replayed_its_journal() {
+    let (manager, disk) = (LockManager::new(true), Disk::image("dlm-fresh"));
+    let path = Arc::new(DiskPath { disk: disk.clone(), writes_left: AtomicI64::new(i64::MAX) });
+    let node = Node::try_mount(&manager, Box::new(FailingDevice(Arc::clone(&path))), 1).unwrap();
+    let mut peer = Peer::join(&manager, 2);
+    [LIVE, MOUNTED].into_iter().for_each(|name| _ = peer.set(name, Mode::Pr));
+    node.make(node.root, "synced", FileType::Regular).unwrap();
+    node.fs.sync().unwrap();
+    node.make(node.root, "lost", FileType::Regular).unwrap();
+    path.writes_left.store(0, Relaxed);
+    assert!(node.fs.sync().is_err());
+
+    peer.await_bast();
+    assert_eq!(peer.try_once(LockName { kind: LockKind::Journal, number: 0 }), LockResult::Granted);
+    std::thread::sleep(2 * PAUSE);
+    assert_eq!(peer.try_once(inode(node.root)), LockResult::Busy);
+    peer.connection.close();
+    assert!(node.fs.close().is_err());
+    let next = Node::mount(&manager, &disk, 3);
+    assert_eq!(next.names(next.root), ["synced"]);
+    close_and_fsck(&disk, [next]);
+}
+
+#[test]
+fn an_open_file_makes_a_deleting_peer_give_up() {
+    let (_, disk, node, mut peer) = one_of_each();
+    let file = node.make(node.root, "file", FileType::Regular).unwrap().ino;
+    node.fs.inc_lookup_count(file);
+    std::thread::scope(|scope| {
+        scope.spawn(|| node.fs.run_delete_worker(|_| true));
+        peer.set(inode(file), Mode::Ex);
+        assert_eq!(peer.try_once(LockName { kind: LockKind::Iopen, number: file }), LockResult::Busy);
+        peer.await_bast();
+        peer.set(inode(file), Mode::Nl);
         node.fs.stop_delete_worker();
     });
     close_and_fsck(&disk, [node]);

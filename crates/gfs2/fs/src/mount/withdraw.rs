@@ -1,0 +1,49 @@
+//! Leaves the lockspace with a dirty journal.
+//!
+//! Kernel nodes replay the journal of a node that fails, but not of one that only leaves the lockspace. Beside them,
+//! a withdrawn mount therefore keeps its glocks until another node has replayed its journal (`signal_our_withdraw`).
+
+use std::sync::PoisonError;
+use std::time::Duration;
+
+use gfs2_format::log::{LogHeader, UNMOUNT};
+use rustix::io::Errno;
+use threads::{Instant, Mutex, MutexGuard};
+
+use crate::file_system::FileSystem;
+use crate::journal::disk::Journal;
+use crate::lock_dlm::LockDlm;
+
+/// How long another node may take to replay the journal. After that, the lock manager has this node fenced.
+const REPLAY_TIMEOUT: Duration = Duration::from_secs(30);
+
+const REPLAY_POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Held by the thread that leaves the lockspace, so that no other thread leaves earlier.
+#[derive(Debug, Default)]
+pub(crate) struct Departure(Mutex<()>);
+
+impl FileSystem {
+    /// Stops all writes, and leaves the lockspace in such a way that other nodes recover this node's journal.
+    pub(crate) fn leave_for_recovery(&self, dlm: &LockDlm) {
+        let _departure: MutexGuard<'_, ()> = self.departure.0.lock().unwrap_or_else(PoisonError::into_inner);
+        dlm.stop_writes();
+        let journal: Option<&Journal> = self.journal_writer.journal().ok().filter(|_| dlm.has_kernel_peers());
+        dlm.leave(journal.is_some_and(|journal| self.await_replay(dlm, journal) == Ok(true)));
+    }
+
+    /// Returns whether the other nodes can safely use this node's glocks.
+    fn await_replay(&self, dlm: &LockDlm, journal: &Journal) -> Result<bool, Errno> {
+        self.release_journal_locks(dlm)?;
+        dlm.request_replay()?;
+        let deadline: Instant = Instant::now() + REPLAY_TIMEOUT;
+        let is_replayed = |head: LogHeader| head.flags.get() & UNMOUNT != 0 || head.tail == head.block;
+        while Instant::now() < deadline {
+            if journal.find_head(&*self.device).is_ok_and(is_replayed) || dlm.is_last_mounted()? {
+                return Ok(true);
+            }
+            threads::sleep(REPLAY_POLL_INTERVAL);
+        }
+        Ok(false)
+    }
+}
