@@ -387,8 +387,9 @@ impl Lockspace {
                     continue;
                 }
                 Some(MessageKind::Cancel) => {
-                    lock.requested = None;
-                    ended.push((*number, LockResult::Cancelled));
+                    // The grant may have overtaken the cancel, and has then been reported.
+                    let is_waiting: bool = lock.requested.take().is_some();
+                    ended.push((*number, if is_waiting { LockResult::Cancelled } else { LockResult::NoOp }));
                     if lock.granted.is_none() {
                         continue;
                     }
