@@ -59,6 +59,8 @@ struct Call {
     /// `u64::MAX` while the call runs.
     end: u64,
     written: Vec<Object>,
+    /// The call ended with an I/O error, so it may have done any part of its work.
+    has_failed: bool,
 }
 
 #[derive(Debug)]
@@ -112,12 +114,22 @@ impl History {
 
     pub fn begin(&mut self, mount: u64) -> CallId {
         let start: u64 = self.tick();
-        self.calls.push(Call { mount: mount as usize, start, end: u64::MAX, written: Vec::new() });
+        self.calls.push(Call {
+            mount: mount as usize,
+            start,
+            end: u64::MAX,
+            written: Vec::new(),
+            has_failed: false,
+        });
         CallId(self.calls.len() - 1)
     }
 
     pub fn end(&mut self, call: CallId) {
         self.calls[call.0].end = self.tick();
+    }
+
+    pub fn mark_failed(&mut self, call: CallId) {
+        self.calls[call.0].has_failed = true;
     }
 
     /// Records that a call has made everything durable that its mount had done before the call began.
@@ -176,7 +188,7 @@ impl History {
 
     fn is_certain(&self, call: &Call) -> bool {
         let mount: &Mount = &self.mounts[call.mount];
-        call.end < mount.synced_until || mount.link.is_healthy()
+        !call.has_failed && (call.end < mount.synced_until || mount.link.is_healthy())
     }
 
     /// Whether the last call of `readers` can have seen this. The others are renames that pass the value on.

@@ -37,34 +37,35 @@ impl FileSystem {
         let is_retrying = |core: &mut Core| {
             core.glocks.as_ref().is_some_and(|glocks| glocks.is_retrying_invalidation(name))
         };
-        let core: MutexGuard<'_, Core> = self.cluster.wait_while(self.core()?, READER_BACKOFF, is_retrying);
-        let is_mapped: bool = core.glocks.as_ref().is_some_and(|glocks| glocks.is_mapped(ino));
-        drop(core);
-        let mode: LockMode = if is_mapped { LockMode::Exclusive } else { LockMode::Shared };
-        let is_paused = |glocks: &GlockTable| glocks.is_page_read_paused(ino, Instant::now());
-        let _guard = self.lock_inode_unless(ino, mode, is_paused, |glocks| glocks.note_page_read(name))?;
+        drop(self.cluster.wait_while(self.core()?, READER_BACKOFF, is_retrying));
+        let mode = |glocks: &GlockTable| {
+            let mode: LockMode = if glocks.is_mapped(ino) { LockMode::Exclusive } else { LockMode::Shared };
+            (!glocks.is_page_read_paused(ino, Instant::now())).then_some(mode)
+        };
+        let _guard = self.lock_for_pages(ino, mode, |glocks| glocks.note_page_read(name))?;
         self.read_locked(ino, offset, into)
     }
 
-    /// Locks an inode and applies `transition`, at a time when `is_paused` returns false.
-    fn lock_inode_unless(
+    /// Locks an inode in the mode that `mode` returns, and applies `transition` while that answer still holds. Waits
+    /// while it returns `None`.
+    fn lock_for_pages(
         &self,
         ino: u64,
-        mode: LockMode,
-        is_paused: impl Fn(&GlockTable) -> bool,
+        mode: impl Fn(&GlockTable) -> Option<LockMode>,
         transition: impl FnMut(&mut GlockTable),
     ) -> Result<(IoGuard<'_>, GlockHolders<'_>), Error> {
+        let wanted = |core: &Core| core.glocks.as_ref().map_or(Some(LockMode::Shared), &mode);
         loop {
-            let guard: (IoGuard<'_>, GlockHolders<'_>) = self.lock_inode(ino, mode)?;
+            let held: Option<LockMode> = wanted(&*self.core()?);
+            let Some(held) = held else {
+                threads::sleep(PAUSE_POLL_INTERVAL);
+                continue;
+            };
+            let guard: (IoGuard<'_>, GlockHolders<'_>) = self.lock_inode(ino, held)?;
             let mut core: MutexGuard<'_, Core> = self.core()?;
-            if !core.glocks.as_ref().is_some_and(&is_paused) {
+            if wanted(&core).is_some_and(|needed| needed <= held) {
                 core.glocks.iter_mut().for_each(transition);
                 return Ok(guard);
-            }
-            drop(core);
-            drop(guard);
-            while self.core()?.glocks.as_ref().is_some_and(&is_paused) {
-                threads::sleep(PAUSE_POLL_INTERVAL);
             }
         }
     }
@@ -109,10 +110,12 @@ impl FileSystem {
     /// If the file system has withdrawn.
     pub fn add_mapping(&self, ino: u64) -> Result<(), Error> {
         if self.is_shared() {
-            let is_paused = |glocks: &GlockTable| {
-                glocks.are_mappings_paused(Instant::now()) && glocks.has_cached_pages(LockName::inode(ino))
+            let mode = |glocks: &GlockTable| {
+                let is_paused: bool = glocks.are_mappings_paused(Instant::now())
+                    && glocks.has_cached_pages(LockName::inode(ino));
+                (!is_paused).then_some(LockMode::Exclusive)
             };
-            self.lock_inode_unless(ino, LockMode::Exclusive, is_paused, |glocks| glocks.add_mapping(ino))?;
+            self.lock_for_pages(ino, mode, |glocks| glocks.add_mapping(ino))?;
         }
         Ok(())
     }

@@ -14,15 +14,21 @@ use crate::mount::error::OpenError;
 use crate::mount::system_files::NodeFiles;
 use crate::statfs::counters::add_counters;
 
-/// The content of the shared `statfs` file, followed by Lockstep's private marker beyond the end of the file.
+/// The content of the shared `statfs` file, followed by Lockstep's private markers beyond the end of the file.
 #[derive(Clone, Copy, Debug, Default, FromBytes, Immutable, IntoBytes, KnownLayout)]
 #[repr(C)]
 struct MasterStatfs {
     counters: StatfsChange,
     last_merged: MergeMarker,
+    /// The latest merge of each journal, by its ID modulo the length. Beside kernel nodes, different nodes complete
+    /// interrupted recoveries in any order, so `last_merged` does not suffice. The first release lacks this field.
+    merged: [MergeMarker; 14],
 }
 
-/// Identifies the journal whose statfs changes were merged last, so that an interrupted recovery does not
+// The counters and the markers must change atomically.
+const _: () = assert!(DINODE_BYTES + size_of::<MasterStatfs>() <= 512);
+
+/// Identifies a journal whose statfs changes were merged, so that an interrupted recovery does not
 /// merge them twice.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, FromBytes, Immutable, IntoBytes, KnownLayout)]
 #[repr(C)]
@@ -76,9 +82,14 @@ impl FileSystem {
 
     fn recover_statfs(&self, node: &NodeFiles, statfs: u64, last: &LogHeader) -> io::Result<()> {
         let (before, this) = (self.read_master_statfs(statfs)?, MergeMarker::new(node, last));
-        if before.last_merged != this {
-            let after =
-                MasterStatfs { counters: add_counters(&before.counters, &last.statfs), last_merged: this };
+        let index: usize = node.journal.jid as usize % before.merged.len();
+        if before.last_merged != this && before.merged[index] != this {
+            let mut after: MasterStatfs = MasterStatfs {
+                counters: add_counters(&before.counters, &last.statfs),
+                last_merged: this,
+                ..before
+            };
+            after.merged[index] = this;
             self.device.write_at(after.as_bytes(), self.content_offset(statfs))?;
         }
         self.device.write_at(StatfsChange::default().as_bytes(), self.content_offset(node.statfs_change))?;

@@ -61,7 +61,10 @@ impl Session {
                 self.site.history.with(|history| history.retract(call));
                 allowed.contains(&errno) || self.is_lack_of_space(errno)
             }
-            _ => false,
+            _ => {
+                self.site.history.with(|history| history.mark_failed(call));
+                false
+            }
         };
         if !is_expected && !self.link.may_be_evicted() {
             self.site.fail(&self.link, &format!("fails in {what}: {why}"));
