@@ -332,3 +332,38 @@ fn a_cluster_with_another_protocol_is_refused_by_name() {
     cluster.mount(1);
     assert!(cluster.nodes[&1].refusal.as_ref().unwrap().contains("daemon protocol 2.1.1"));
 }
+
+/// Nodes 1 and 2 have started at second 100, and node 3 stays away.
+fn without_the_third_node() -> Cluster {
+    let mut cluster = Cluster { fences_unseen: true, now_s: 100, ..Cluster::default() };
+    (1..=2).for_each(|id| cluster.boot(id));
+    for id in [1, 2].repeat(4) {
+        cluster.receive(id);
+        while cluster.perform(id, true) {}
+    }
+    cluster
+}
+
+/// `dlm_stonith` fences again unless Pacemaker has done so since this time, as it does when it starts.
+#[test]
+fn an_unseen_node_has_failed_before_the_daemon_started() {
+    let mut cluster = without_the_third_node();
+    cluster.now_s += 2;
+    cluster.receive(1);
+    assert_eq!(cluster.nodes[&1].outbox, [Action::Fence { node: 3, failed_at_s: 99 }]);
+}
+
+#[test]
+fn a_failed_startup_fencing_counts_before_this_nodes_delay_has_ended() {
+    let mut cluster = without_the_third_node();
+    cluster.now_s += 2;
+    for _ in 0..2 {
+        cluster.receive(1);
+        while cluster.perform(1, false) {}
+    }
+    cluster.now_s -= 1;
+    cluster.receive(2);
+    cluster.now_s += 1;
+    cluster.receive(2);
+    assert!(cluster.nodes[&2].outbox.iter().any(|action| matches!(action, Action::Fence { node: 3, .. })));
+}

@@ -114,7 +114,7 @@ impl DaemonGroup {
             if !self.has_member(node) {
                 self.members.insert(node, Standing::Silent);
                 self.times.entry(node).or_default().0 = now;
-                self.fencing.add(node, is_own_join, now);
+                self.fencing.add(node, is_own_join, step.now);
             }
         }
     }
@@ -123,7 +123,8 @@ impl DaemonGroup {
         match body {
             Body::Protocol(protocol) => self.receive_protocol(from, protocol, cluster, step),
             Body::FenceResult(report) => {
-                let is_fenced: bool = self.fencing.receive_result(from, report, step);
+                let members: BTreeSet<NodeId> = self.members.keys().copied().collect();
+                let is_fenced: bool = self.fencing.receive_result(from, report, &members, step);
                 if is_fenced && self.has_member(report.node) {
                     // It has merged meanwhile, and storage fencing has left it running.
                     step.actions.push(Action::Kill(report.node));

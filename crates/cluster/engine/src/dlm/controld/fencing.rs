@@ -44,6 +44,8 @@ pub(super) struct Fencing {
     /// The `FenceClear` flags that each newer member has not been sent yet.
     owed_flags: BTreeMap<NodeId, u32>,
     last_join: Instant,
+    /// When this node joined the group, in seconds since 1970.
+    started_s: u64,
 }
 
 #[derive(Debug)]
@@ -97,6 +99,7 @@ impl Fencing {
             must_ask: false,
             owed_flags: BTreeMap::new(),
             last_join: Instant::default(),
+            started_s: 0,
             options: options.clone(),
         }
     }
@@ -126,10 +129,12 @@ impl Fencing {
     }
 
     /// Records a new member. In this node's own join, all members are new to it.
-    pub(super) fn add(&mut self, node: NodeId, is_own_join: bool, now: Instant) {
-        (self.last_join, self.must_ask) = (now, true);
+    pub(super) fn add(&mut self, node: NodeId, is_own_join: bool, now: Time) {
+        (self.last_join, self.must_ask) = (now.monotonic, true);
         self.left.remove(&node);
-        if !is_own_join {
+        if is_own_join {
+            self.started_s = now.wall_s;
+        } else {
             self.owed_flags.insert(node, FenceReport::CLEAR_STARTUP | FenceReport::CLEAR_UNKNOWN);
         }
     }
@@ -156,13 +161,29 @@ impl Fencing {
         }
     }
 
+    /// Begins the startup fencing of `node`. It counts as failed before this daemon started, so that
+    /// `dlm_stonith` accepts Pacemaker's own startup fencing.
+    fn fail_unseen(&mut self, node: NodeId, members: &BTreeSet<NodeId>, now: Time) {
+        let at: Time = Time { wall_s: self.started_s.saturating_sub(1), ..now };
+        self.failures.insert(node, Failure::new(FenceCause::Startup, at, members));
+    }
+
     /// Applies a member's result. Returns whether it has ended the wait for the node.
-    pub(super) fn receive_result(&mut self, from: NodeId, report: FenceReport, step: &mut Step<'_>) -> bool {
+    pub(super) fn receive_result(
+        &mut self,
+        from: NodeId,
+        report: FenceReport,
+        members: &BTreeSet<NodeId>,
+        step: &mut Step<'_>,
+    ) -> bool {
         let FenceReport { node, result, .. }: FenceReport = report;
         let is_fenced: bool = [0, FenceReport::ACKNOWLEDGED].contains(&result);
         if is_fenced {
             self.unseen.remove(&node);
             self.left.remove(&node);
+        } else if self.unseen.remove(&node) {
+            // The sender's delay has ended before this node's, and it now waits for the next actor.
+            self.fail_unseen(node, members, step.now);
         }
         let Some(failure) = self.failures.get_mut(&node).filter(|failure| failure.fenced.is_none()) else {
             return false;
@@ -249,7 +270,7 @@ impl Fencing {
             // A node that has just joined the cluster gets time to start its daemon.
             if step.now.monotonic >= self.last_join.max(cluster.last_join()) + self.options.post_join_delay {
                 for node in std::mem::take(&mut self.unseen) {
-                    self.failures.insert(node, Failure::new(FenceCause::Startup, step.now, &members.all));
+                    self.fail_unseen(node, &members.all, step.now);
                 }
                 self.start_agents(members, step);
             }
