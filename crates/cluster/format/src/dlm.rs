@@ -8,7 +8,7 @@ mod packet;
 mod plock;
 mod rcom;
 
-pub use name::{NAME_BYTES_MAX, directory_node, lockspace_id, name_hash};
+pub use name::{NAME_BYTES_MAX, directory_node, lockspace_id, name_hash, name_with_hash};
 pub use packet::{Body, LockState, Malformed, Message, MessageKind, PACKET_BYTES_MAX, Packet};
 pub use plock::{Plock, PlockKind, PlockMessage};
 pub use rcom::{Rcom, RcomBody, RcomConfig, RcomLock};

@@ -7,6 +7,7 @@ mod process_copy;
 mod recovery;
 mod slots;
 mod status;
+mod weights;
 mod wire;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -95,6 +96,8 @@ pub struct Lockspace {
     directory_requests: BTreeSet<u32>,
     /// The resources that the latest scan found unused, and that no request has been for since.
     idle: BTreeSet<Vec<u8>>,
+    /// The members that are known to divide the directory as this node does.
+    unweighted: Vec<NodeId>,
 }
 
 /// A lock known to this node (`struct dlm_lkb`): a local lock, or the master copy of another node's lock.
@@ -162,6 +165,7 @@ impl Lockspace {
             has_kernel_peers: false,
             directory_requests: BTreeSet::new(),
             idle: BTreeSet::new(),
+            unweighted: Vec::new(),
         }
     }
 

@@ -114,6 +114,30 @@ fn a_member_that_asks_for_no_names_has_no_directory() {
 }
 
 #[test]
+fn recovery_stops_at_a_member_with_weights() {
+    for (shares, is_refused) in [(&[1, 2][..], false), (&[2], true), (&[1], true), (&[1, 2, 2, 2], true)] {
+        let (mut ours, _) = recovering();
+        rcom(&mut ours, 0x55, status(32, 0));
+        rcom(&mut ours, 0, RcomBody::Names { after: Vec::new() });
+        for effect in rcom(&mut ours, 0, RcomBody::NamesReply { names: Vec::new(), is_last: true }) {
+            let Effect::SendRcom { rcom: Rcom { id, body: RcomBody::Lookup { name }, .. }, .. } = effect
+            else {
+                continue;
+            };
+            let result = if directory_node(name_hash(&name), shares) == 2 { 1 } else { -22_i32 as u32 };
+            let reply = Rcom { result, id, sequence: 1, reply_sequence: 1, body: RcomBody::LookupReply };
+            ours.receive_rcom(2, reply, &mut Vec::new());
+        }
+        assert_eq!(
+            ours.incompatibility().is_some_and(|why| why.contains("weights")),
+            is_refused,
+            "{shares:?}"
+        );
+        assert_eq!(ours.is_running(), !is_refused, "{shares:?}");
+    }
+}
+
+#[test]
 fn a_recovered_lock_goes_on_the_queue_that_the_kernel_names() {
     let (mut ours, name) = recovering();
     let lock = LockState {

@@ -5,6 +5,9 @@ use crate::NodeId;
 /// The maximum length of a resource name (`DLM_RESNAME_MAXLEN`).
 pub const NAME_BYTES_MAX: usize = 64;
 
+/// `JHASH_INITVAL`.
+const SEED: u32 = 0xdead_beef;
+
 /// A lockspace's global id, as `dlm_controld` assigns it: the CRC-32 of its CPG name, including the NUL.
 pub fn lockspace_id(name: &str) -> u32 {
     crc32fast::hash(format!("dlm:ls:{name}\0").as_bytes())
@@ -12,7 +15,7 @@ pub fn lockspace_id(name: &str) -> u32 {
 
 /// The hash of a resource name (`m_hash`): Bob Jenkins' 2006 hash, compatible with Linux's `jhash`.
 pub fn name_hash(name: &[u8]) -> u32 {
-    let start = 0xdead_beef_u32.wrapping_add(name.len() as u32);
+    let start = SEED.wrapping_add(name.len() as u32);
     let (mut a, mut b, mut c) = (start, start, start);
     let mut rest = name;
     while !rest.is_empty() {
@@ -42,6 +45,20 @@ pub fn name_hash(name: &[u8]) -> u32 {
         }
     }
     c
+}
+
+/// A resource name whose [`name_hash`] is `hash`. Each `salt` gives another.
+pub fn name_with_hash(hash: u32, salt: u32) -> Vec<u8> {
+    const BYTES: u32 = 12;
+    // A name of one block meets only the final mix, which is undone here step by step.
+    let (mut a, mut b, mut c): (u32, u32, u32) = (salt, 0, hash);
+    c = c.wrapping_add(b.rotate_left(24)) ^ b;
+    for (first, second, third) in [(14, 4, 16), (25, 11, 14)] {
+        b = b.wrapping_add(a.rotate_left(first)) ^ a;
+        a = a.wrapping_add(c.rotate_left(second)) ^ c;
+        c = c.wrapping_add(b.rotate_left(third)) ^ b;
+    }
+    [a, b, c].into_iter().flat_map(|word| word.wrapping_sub(SEED + BYTES).to_le_bytes()).collect()
 }
 
 /// The directory node for a name hash: the member that records the resource's master (`dlm_hash2nodeid`).

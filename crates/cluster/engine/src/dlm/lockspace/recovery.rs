@@ -12,6 +12,7 @@ use cluster_format::dlm::{
     Message, MessageKind, Rcom, RcomBody, RcomConfig, RcomLock, directory_node, name_hash,
 };
 
+use super::weights::{Probe, probes};
 use super::wire::{lock_from_record, message};
 use super::{Effect, Lkb, Lockspace, Master, Rsb};
 use crate::dlm::resource::LockQueues;
@@ -26,11 +27,17 @@ const NEEDS_SLOTS: u32 = 1;
 /// The result in a status reply from a kernel that has not started the lockspace yet (`-ESRCH`).
 const NOT_READY: u32 = -3_i32 as u32;
 
+/// The result of a lookup at a node that is not the name's directory node (`-EINVAL`).
+const NOT_THE_DIRECTORY: u32 = -22_i32 as u32;
+
 /// `DLM_LSFL_NODIR`.
 const NO_DIRECTORY: u32 = 1;
 
 const WITHOUT_DIRECTORY: &str =
     "uses the lockspace without a resource directory (nodir), which is unsupported";
+
+const WITH_WEIGHTS: &str =
+    "divides the resource directory by weights (`master` in dlm.conf), which is unsupported";
 
 /// Marks a master that has left. No node has this id.
 const NO_MASTER: NodeId = 0;
@@ -66,6 +73,10 @@ enum PendingRcom {
     /// The resource, and the local locks on it.
     Master(Vec<u8>, Vec<u32>),
     Lock(u32),
+    /// A lookup that checks for weights.
+    Probe {
+        is_accepted: bool,
+    },
 }
 
 impl Lockspace {
@@ -102,6 +113,7 @@ impl Lockspace {
         let is_known = |node: &NodeId| *node == self.me || !is_new && !new.contains(node);
         let known: Vec<NodeId> = members.iter().copied().filter(is_known).collect();
         self.purge_departed(&known);
+        self.unweighted.retain(|node| known.contains(node));
         self.recovering.as_mut().expect("the lockspace was stopped").step = Some(0);
         self.plocks.start(&members);
         let departed_slots: Vec<u16> = self.slots.take_departed(&known);
@@ -195,6 +207,11 @@ impl Lockspace {
                 };
                 let mine = self.rsbs.iter().filter(|(_, rsb)| rsb.is_at(self.me)).map(|(name, _)| name);
                 outcome(0, RcomBody::names_reply(mine.filter(is_theirs)))
+            }
+            RcomBody::Lookup { name }
+                if self.has_kernel_peers && directory_node(name_hash(&name), &self.members) != self.me =>
+            {
+                outcome(NOT_THE_DIRECTORY, RcomBody::LookupReply)
             }
             RcomBody::Lookup { name } => {
                 let reply = outcome(0, RcomBody::LookupReply);
@@ -294,6 +311,11 @@ impl Lockspace {
                     self.request_names(node, after, out);
                 }
             }
+            (Some(PendingRcom::Probe { is_accepted }), RcomBody::LookupReply)
+                if is_accepted == (result == NOT_THE_DIRECTORY) =>
+            {
+                recovering.incompatibility = Some(format!("node {from} {WITH_WEIGHTS}"));
+            }
             (Some(PendingRcom::Master(name, numbers)), RcomBody::LookupReply) => {
                 self.recover_locks(&name, &numbers, result, out)
             }
@@ -318,7 +340,7 @@ impl Lockspace {
             ..
         }) = &mut self.recovering
         {
-            if !pending.is_empty() || !self.plocks.is_reclaimed() {
+            if !pending.is_empty() || incompatibility.is_some() || !self.plocks.is_reclaimed() {
                 return;
             }
             let (own, all) = STEPS[*step];
@@ -358,9 +380,28 @@ impl Lockspace {
                 2 => {
                     self.plocks.reclaim_locks(out);
                     self.recover_masters(out);
+                    self.probe_weights(out);
                 }
-                3 => self.recover_resources(out),
+                3 => {
+                    self.unweighted.clone_from(&self.members);
+                    self.recover_resources(out);
+                }
                 _ => return self.finish_recovery(out),
+            }
+        }
+    }
+
+    /// Checks the members that are new to this node. A kernel answers lookups only once it has its directory.
+    fn probe_weights(&mut self, out: &mut Vec<Effect>) {
+        let is_due = |node: &NodeId| self.has_kernel_peers && !self.unweighted.contains(node);
+        for node in self.others().filter(is_due).collect::<Vec<NodeId>>() {
+            for Probe { name, is_accepted } in probes(&self.members, self.me, node).collect::<Vec<Probe>>() {
+                self.send_tracked_rcom(
+                    node,
+                    PendingRcom::Probe { is_accepted },
+                    RcomBody::Lookup { name },
+                    out,
+                );
             }
         }
     }
