@@ -89,13 +89,21 @@ impl DlmSettings {
                 .and_then(|option| option.apply(Some(value), &mut settings))
                 .map_err(DlmConfError::Setting)?;
         }
+        settings.foreground |=
+            settings.daemon_debug && overrides.iter().any(|(name, _)| *name == "daemon_debug");
         Ok(settings)
     }
 
     /// An error names the line without showing it, because a fence device's can have a password.
     fn parse(&mut self, text: &str, path: &Path, overrides: &[(&str, &str)]) -> Result<(), String> {
-        for (number, line) in (1..).zip(text.lines().map(str::trim)) {
-            if !line.is_empty() && !line.starts_with('#') {
+        for (number, line) in (1..).zip(text.lines().map(str::trim_end)) {
+            if line.contains('\r') {
+                return Err(format!(
+                    "{}:{number}: lines must end with LF, not with CR alone",
+                    path.display()
+                ));
+            }
+            if !line.is_empty() && !line.trim_start().starts_with('#') {
                 self.parse_line(line, overrides)
                     .map_err(|why| format!("{}:{number}: {why}", path.display()))?;
             }
@@ -108,6 +116,9 @@ impl DlmSettings {
         let words: Vec<&str> = rest.split_whitespace().collect();
         let unsupported = |what: &str, why: &str| Err(format!("{what} is unsupported: {why}"));
         match key {
+            _ if line.starts_with(char::is_whitespace) => Err(
+                "the original dlm_controld ignores indented lines; remove the indentation or the line, on all nodes".to_owned(),
+            ),
             _ if devices::KEYWORDS.contains(&key) => self.fencing.parse_line(key, &words),
             "lockspace" => match words.iter().skip(1).find(|word| **word != "nodir=0") {
                 Some(word) => unsupported(word, "every lockspace has a resource directory"),

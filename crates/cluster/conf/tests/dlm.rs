@@ -24,6 +24,7 @@ fn what_is_unsupported_or_wrong_is_refused_by_name() {
         ("master data node=1 weight=2", "`master` is unsupported"),
         ("node id=1 mark=3", "mark=3 is unsupported"),
         ("enable_fenceing=0", "did you mean `enable_fencing`"),
+        ("# old Mac\renable_fencing=0", "not with CR alone"),
         ("port=70000", "from 1 to 65535"),
         ("connect pdu node=1", "must follow `device pdu`"),
     ] {
@@ -48,4 +49,33 @@ fn devices_with_one_base_name_are_one_method() {
     assert_eq!(programs(2), [["dlm_stonith"]]);
     assert_eq!(fencing.methods(1)[0][0].arguments, ["ip=1", "node=1", "port=4"]);
     assert_eq!(fencing.unfencing(1)[0].program, "c");
+}
+
+#[test]
+fn protocols_have_numbers_and_any_case() {
+    for (value, is_tcp_forced) in [("0", true), ("TCP", true), ("2", false), ("Detect", false)] {
+        assert_eq!(
+            read(&format!("protocol={value}\n"), &[]).unwrap().is_tcp_forced,
+            is_tcp_forced,
+            "{value}"
+        );
+    }
+    for value in ["1", "SCTP"] {
+        assert!(read(&format!("protocol={value}\n"), &[]).unwrap_err().contains("sctp is unsupported"));
+    }
+}
+
+/// This node would otherwise run without fencing, and the kernel nodes with it.
+#[test]
+fn an_indented_setting_is_refused() {
+    let why = read("  # a comment\n \t\n  enable_fencing=0\n", &[]).unwrap_err();
+    assert!(why.contains(":3: ") && why.contains("indented"), "{why}");
+}
+
+/// `ocf:pacemaker:controld` would wait for ever for a daemon that stays in the foreground.
+#[test]
+fn daemon_debug_keeps_the_daemon_in_the_foreground_only_from_the_command_line() {
+    let in_file = read("daemon_debug=1\n", &[]).unwrap();
+    assert_eq!((in_file.daemon_debug, in_file.foreground), (true, false));
+    assert!(read("", &[("daemon_debug", "1")]).unwrap().foreground);
 }

@@ -52,9 +52,27 @@ pub fn command_line() -> Command {
         .args(DLM_OPTIONS.iter().map(argument))
 }
 
+/// Turns `-K 1` into `-K=1`. A flag's value needs the equals sign in clap, or `-DKP` would be `-D` with the value `KP`.
+fn attach_flag_values(args: Vec<OsString>) -> Vec<OsString> {
+    let is_flag = |word: &OsString| {
+        DLM_OPTIONS.iter().filter(|option| option.value() == DlmValue::Flag).any(|option| {
+            *word == *format!("--{}", option.name())
+                || option.letter().is_some_and(|letter| *word == *format!("-{letter}"))
+        })
+    };
+    let mut words: Vec<OsString> = Vec::new();
+    for word in args {
+        match words.last_mut() {
+            Some(last) if is_flag(last) && (word == "0" || word == "1") => last.extend(["=".into(), word]),
+            _ => words.push(word),
+        }
+    }
+    words
+}
+
 /// Runs `dlm_controld` with the arguments that follow the command name.
 pub fn dlm_controld(args: Vec<OsString>) -> ExitCode {
-    let matches: ArgMatches = cli::matches(command_line(), args, 1);
+    let matches: ArgMatches = cli::matches(command_line(), attach_flag_values(args), 1);
     let given =
         |option: &DlmOption| Some((option.name(), matches.get_one::<String>(option.name())?.as_str()));
     let overrides: Vec<(&str, &str)> = DLM_OPTIONS.iter().filter_map(given).collect();
@@ -62,7 +80,7 @@ pub fn dlm_controld(args: Vec<OsString>) -> ExitCode {
     let settings: Result<DlmSettings, DlmConfError> =
         DlmSettings::read(&FileSystem, Path::new(DLM_CONF), &overrides);
     let result: Result<(), DaemonError> = settings.map_err(DaemonError::from).and_then(|settings| {
-        if !settings.foreground && !settings.daemon_debug {
+        if !settings.foreground {
             starter = Some(daemonize()?);
         }
         run(settings, &mut starter)
@@ -164,5 +182,29 @@ fn serve(
         Err(DaemonError::LockManager("the connection to Corosync was lost".to_owned()))
     } else {
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn flags_are_bundled_or_followed_by_a_value() {
+        let args =
+            attach_flag_values("-DP -K 0 --foreground 1 -q0 -s 0".split(' ').map(OsString::from).collect());
+        let matches = command_line().no_binary_name(true).try_get_matches_from(args).unwrap();
+        let names = [
+            "daemon_debug",
+            "plock_debug",
+            "log_debug",
+            "foreground",
+            "enable_quorum_fencing",
+            "enable_startup_fencing",
+        ];
+        assert_eq!(
+            names.map(|name| matches.get_one::<String>(name).unwrap()),
+            ["1", "1", "0", "1", "0", "0"]
+        );
     }
 }

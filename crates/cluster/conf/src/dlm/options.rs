@@ -14,7 +14,7 @@ pub enum DlmValue {
     /// 0 or 1.
     Switch,
     Number,
-    /// `tcp`, `sctp` or `detect`.
+    /// `tcp`, `sctp` or `detect` in any case, or 0 to 2 for them.
     Protocol,
 }
 
@@ -48,7 +48,7 @@ pub const DLM_OPTIONS: &[DlmOption] = {
     use DlmValue::{Flag, Number, Protocol, Switch};
     use Effect::{Implemented, Only};
     &[
-        row("daemon_debug", Some('D'), Flag, Implemented("Stay in the foreground, and log every group message", |s, v| s.daemon_debug = v != 0)),
+        row("daemon_debug", Some('D'), Flag, Implemented("Log every group message. On the command line, also stay in the foreground", |s, v| s.daemon_debug = v != 0)),
         row("foreground", None, Flag, Implemented("Stay in the foreground", |s, v| s.foreground = v != 0)),
         row("debug_logfile", Some('L'), Flag, Implemented("Log every group message", |s, v| s.debug_logfile = v != 0)),
         row("plock_debug", Some('P'), Flag, Implemented("Log every group message, also those for POSIX locks", |s, v| s.plock_debug = v != 0)),
@@ -107,11 +107,12 @@ impl DlmOption {
 
     pub(super) fn apply(&self, text: Option<&str>, settings: &mut DlmSettings) -> Result<(), String> {
         let name: &str = self.name;
-        let value: u32 = match (self.value, text) {
-            (DlmValue::Flag, None) | (DlmValue::Protocol, Some("tcp")) => 1,
+        let text: Option<String> = text.map(str::to_ascii_lowercase);
+        let value: u32 = match (self.value, text.as_deref()) {
+            (DlmValue::Flag, None) | (DlmValue::Protocol, Some("tcp" | "0")) => 1,
             (_, None) => return Err(format!("`{name}` needs a value")),
-            (DlmValue::Protocol, Some("detect")) => 0,
-            (DlmValue::Protocol, Some("sctp")) => {
+            (DlmValue::Protocol, Some("detect" | "2")) => 0,
+            (DlmValue::Protocol, Some("sctp" | "1")) => {
                 return Err("protocol=sctp is unsupported: the DLM uses TCP; set protocol=tcp on all nodes"
                     .to_owned());
             }
