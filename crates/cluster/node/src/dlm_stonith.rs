@@ -7,13 +7,15 @@ use std::ptr;
 use std::time::{Duration, Instant};
 
 use clap::{CommandFactory, Parser};
-use cluster_api::membership::{Reply, Request};
+use cluster_api::membership::{NodeStatus, Reply, Request};
 
 use crate::client::call_daemon;
 use crate::shared_library::{LoadError, find, open};
 
 const TIMEOUT: Duration = Duration::from_secs(300);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How much earlier than the lock manager the cluster daemon may have learnt of a failure, in seconds.
+const NOTICE_DELAY_S: u64 = 10;
 const INPUT_BYTES_MAX: u64 = 4096;
 
 /// Have Pacemaker or the cluster daemon fence a node, for dlm_controld
@@ -70,20 +72,24 @@ fn fence(mut line: CommandLine) -> Result<(), StonithError> {
     }
     let node: u32 = line.node.ok_or(StonithError::Input(input))?;
     if call_daemon(&Request::Status).is_ok() {
-        await_cluster_daemon(node)
+        await_cluster_daemon(node, line.fail_time)
     } else {
         ask_pacemaker(node, line.fail_time)
     }
 }
 
-/// The cluster daemon fences a lost node by itself, and has a write lease without it only afterwards.
-fn await_cluster_daemon(node: u32) -> Result<(), StonithError> {
+/// The cluster daemon fences a lost node by itself, and has a write lease without it only afterwards. An older
+/// loss does not count: the node may have returned since with a `dlm_controld`, and without the cluster daemon.
+fn await_cluster_daemon(node: u32, fail_time: Option<i64>) -> Result<(), StonithError> {
+    let age_s =
+        |failed: i64| u64::try_from(jiff::Timestamp::now().as_second().saturating_sub(failed)).unwrap_or(0);
+    let earliest_s: u64 = fail_time
+        .map_or(0, |failed| os::clock::boottime().as_secs().saturating_sub(age_s(failed) + NOTICE_DELAY_S));
     let began: Instant = Instant::now();
     while let (Ok(Reply::Status(status)), true) = (call_daemon(&Request::Status), began.elapsed() < TIMEOUT) {
-        let is_fenced = |other: &cluster_api::membership::NodeStatus| {
-            other.id == node && !other.is_member && other.times.fenced_s >= other.times.lost_s
-        };
-        if status.write_lease_ms.is_some() && status.nodes.iter().any(is_fenced) {
+        let is_lost =
+            |other: &NodeStatus| other.id == node && !other.is_member && other.times.lost_s >= earliest_s;
+        if status.write_lease_ms.is_some() && status.nodes.iter().any(is_lost) {
             return Ok(());
         }
         std::thread::sleep(POLL_INTERVAL);

@@ -14,6 +14,9 @@ use rustix::process::{Pid, Signal, kill_process_group};
 /// The result of an agent that could not be started or was killed.
 const NO_EXIT_STATUS: i32 = -1;
 
+/// Where the dlm package installs the default agent.
+const PACKAGED_AGENT: &str = "/usr/sbin/dlm_stonith";
+
 /// Why this node could not be unfenced.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot unfence this node with {program}: {why}")]
@@ -26,11 +29,13 @@ fn spawn(agent: &DlmFenceAgent, last_argument: &str) -> io::Result<Child> {
     let mut path: OsString = std::env::var_os("PATH").unwrap_or_else(|| "/usr/bin".into());
     path.push(":/usr/sbin:/sbin");
     // A node without the dlm package has no `dlm_stonith`, and the package's cannot ask the cluster daemon.
-    let is_own: bool = agent.program == "dlm_stonith"
-        && (!Path::new("/usr/sbin/dlm_stonith").exists() || cluster_conf::socket().exists());
+    let is_own: bool = ["dlm_stonith", PACKAGED_AGENT].contains(&agent.program.as_str())
+        && (!Path::new(PACKAGED_AGENT).exists() || cluster_conf::socket().exists());
     let mut command: Command = Command::new(if is_own { "/proc/self/exe" } else { &agent.program });
+    if is_own {
+        command.arg0("lockstep").arg("dlm_stonith");
+    }
     let mut child: Child = command
-        .arg0(&agent.program)
         .env("PATH", path)
         .env_remove("NOTIFY_SOCKET")
         .stdin(Stdio::piped())
