@@ -3,6 +3,7 @@
 
 mod cfg;
 mod cmap;
+mod connection;
 mod cpg;
 mod quorum;
 
@@ -21,11 +22,6 @@ pub use quorum::{Quorum, QuorumEvent};
 /// Result codes of Corosync's libraries (`cs_error_t`).
 const CS_OK: c_int = 1;
 const CS_ERR_TRY_AGAIN: c_int = 6;
-/// `CS_DISPATCH_ALL`: makes a library run all pending callbacks without blocking.
-const DISPATCH_ALL: c_int = 2;
-
-/// Makes a connection `!Send`.
-type OneThread = std::marker::PhantomData<*const ()>;
 
 /// Why Corosync cannot be used.
 #[derive(Debug, Eq, PartialEq, thiserror::Error)]

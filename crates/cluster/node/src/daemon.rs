@@ -84,8 +84,12 @@ pub fn run_node(has_corosync: bool, has_dlm_controld: bool) -> Result<(), Daemon
     capabilities::restrict(capabilities::Daemon::Cluster);
     start_log("lockstep-cluster");
     let (settings, codec) = load_settings(Path::new("/"))?;
-    let dlm_settings: Option<DlmSettings> =
-        has_dlm_controld.then(|| DlmSettings::read(&FileSystem, Path::new(DLM_CONF), &[])).transpose()?;
+    // As under `ocf:pacemaker:controld`, startup fencing is the cluster manager's job. The lock manager's own would
+    // wait for every member that does not run it, such as one in standby.
+    let overrides: [(&str, &str); 1] = [("enable_startup_fencing", "0")];
+    let dlm_settings: Option<DlmSettings> = has_dlm_controld
+        .then(|| DlmSettings::read(&FileSystem, Path::new(DLM_CONF), &overrides))
+        .transpose()?;
     let (codec, is_real_time) = (Arc::new(codec), settings.is_real_time);
     real_time::lock_memory();
     let disk = match &settings.witness {
@@ -108,6 +112,7 @@ pub fn run_node(has_corosync: bool, has_dlm_controld: bool) -> Result<(), Daemon
         let write_lease = move || writer.lease_and_evictions();
         match dlm_settings {
             Some(settings) => DlmService::on_corosync(node.id(), settings, write_lease),
+            None if has_corosync => DlmService::beside_corosync(node.id(), node.all_addresses(), write_lease),
             None => DlmService::new(node.id(), node.all_addresses(), write_lease),
         }
     };
@@ -170,7 +175,7 @@ pub fn run_node(has_corosync: bool, has_dlm_controld: bool) -> Result<(), Daemon
         if is_real_time {
             real_time::raise_priority();
         }
-        let ran = node.run(shutdown);
+        let ran = node.run(has_dlm_controld, shutdown);
         if ran.is_err() {
             node.suppress_leave();
         }

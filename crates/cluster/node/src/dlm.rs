@@ -8,6 +8,7 @@ mod admin;
 mod clients;
 mod controld;
 mod lowcomms;
+mod protocol;
 mod report;
 mod send_queue;
 
@@ -20,6 +21,7 @@ use std::time::{Duration, Instant};
 use cluster_api::dlm::ClientEvent;
 use cluster_api::dlm::admin::LockspaceReport;
 use cluster_conf::{DLM_PORT, DlmSettings};
+use cluster_engine::dlm::controld::Notice;
 use cluster_engine::dlm::{ClientId, LockspaceCommand, LockspaceUpdate, Manager, Output};
 use cluster_format::NodeId;
 use control::{Stopper, frame};
@@ -28,6 +30,7 @@ use crate::clock::now;
 use crate::node::new_incarnation;
 use controld::GroupState;
 pub use controld::{ClusterInfo, ClusterInfoError};
+use protocol::ProtocolError;
 use send_queue::SendQueue;
 
 /// The interval for repeating recovery requests, retrying connections and renewing the clients' write leases.
@@ -54,6 +57,8 @@ pub struct DlmService {
     me: NodeId,
     /// `Some` on Corosync.
     settings: Option<DlmSettings>,
+    /// The cluster's membership is Corosync's, so other nodes may have either protocol.
+    has_corosync: bool,
     /// Returns the time until which this node may write to shared storage (its write lease), in nanoseconds
     /// of `CLOCK_BOOTTIME`, and how often the node has been evicted from the cluster.
     write_lease: Box<dyn Fn() -> (u64, u64) + Send + Sync>,
@@ -114,7 +119,16 @@ impl DlmService {
         addresses: BTreeMap<NodeId, Vec<IpAddr>>,
         write_lease: impl Fn() -> (u64, u64) + Send + Sync + 'static,
     ) -> Arc<Self> {
-        Self::create(me, addresses, None, Box::new(write_lease))
+        Self::create(me, addresses, None, false, Box::new(write_lease))
+    }
+
+    /// Like [`new`](Self::new), in a cluster daemon that takes its membership from Corosync.
+    pub fn beside_corosync(
+        me: NodeId,
+        addresses: BTreeMap<NodeId, Vec<IpAddr>>,
+        write_lease: impl Fn() -> (u64, u64) + Send + Sync + 'static,
+    ) -> Arc<Self> {
+        Self::create(me, addresses, None, true, Box::new(write_lease))
     }
 
     /// Creates a stopped service that speaks `dlm_controld`'s protocol, and gets the addresses from Corosync.
@@ -123,13 +137,14 @@ impl DlmService {
         settings: DlmSettings,
         write_lease: impl Fn() -> (u64, u64) + Send + Sync + 'static,
     ) -> Arc<Self> {
-        Self::create(me, BTreeMap::new(), Some(settings), Box::new(write_lease))
+        Self::create(me, BTreeMap::new(), Some(settings), true, Box::new(write_lease))
     }
 
     fn create(
         me: NodeId,
         addresses: BTreeMap<NodeId, Vec<IpAddr>>,
         settings: Option<DlmSettings>,
+        has_corosync: bool,
         write_lease: Box<dyn Fn() -> (u64, u64) + Send + Sync>,
     ) -> Arc<Self> {
         let state = State {
@@ -153,7 +168,26 @@ impl DlmService {
             events: VecDeque::new(),
         };
         let (state, changed) = (Mutex::new(state), Condvar::new());
-        Arc::new(Self { me, settings, write_lease, state, changed })
+        Arc::new(Self { me, settings, has_corosync, write_lease, state, changed })
+    }
+
+    /// Whether the lock manager speaks `dlm_controld`'s protocol.
+    pub fn is_on_corosync(&self) -> bool {
+        self.settings.is_some()
+    }
+
+    /// Fails, and logs why, if another node could have the lockspace under the other protocol. It asks Corosync,
+    /// so the caller must not hold the state's lock.
+    fn check_protocols(&self, lockspace: &str) -> Result<(), ProtocolError> {
+        let result: Result<(), ProtocolError> = match self.settings {
+            Some(_) => protocol::exclude_coordinated(),
+            None if self.has_corosync => protocol::exclude_controld(lockspace),
+            None => Ok(()),
+        };
+        result.inspect_err(|why| {
+            let notice: Notice = Notice::Refused { lockspace: lockspace.to_owned(), why: why.to_string() };
+            controld::log(notice, &mut self.state());
+        })
     }
 
     fn port(&self) -> u16 {
@@ -255,19 +289,15 @@ impl DlmService {
     /// and the current state of each of its lockspaces.
     pub fn reports(&self) -> (u64, LockspaceReports) {
         let state = self.state();
-        (state.incarnation, self.coordinated_reports(&state))
+        (state.incarnation, state.reports.clone())
     }
 
     /// Waits until the lockspace reports differ from `before` or the timeout expires, and returns the current
     /// ones.
     pub fn wait_for_new_reports(&self, before: &LockspaceReports, timeout: Duration) -> LockspaceReports {
-        let is_same = |state: &mut State| self.coordinated_reports(state) == *before;
+        let is_same = |state: &mut State| state.reports == *before;
         let waited = self.changed.wait_timeout_while(self.state(), timeout, is_same);
-        self.coordinated_reports(&waited.unwrap_or_else(PoisonError::into_inner).0)
-    }
-
-    fn coordinated_reports(&self, state: &State) -> LockspaceReports {
-        if self.settings.is_some() { LockspaceReports::new() } else { state.reports.clone() }
+        waited.unwrap_or_else(PoisonError::into_inner).0.reports.clone()
     }
 
     /// Applies an update from the coordinator before returning. Nodes that the update does not list are

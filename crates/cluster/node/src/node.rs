@@ -34,6 +34,7 @@ use absences::Absences;
 use fencing::{Fencer, FencingState};
 
 pub use absences::{AbsenceState, AbsenceStates};
+pub use corosync::{CONTROLD_GROUP, DAEMON_GROUP};
 pub use fencing::{Devices, FencerMessage, FencingError};
 
 /// How many times a clean leave is announced. If all are lost, the other nodes treat this one as lost.
@@ -180,11 +181,11 @@ impl Node {
     ///
     /// # Errors
     /// If a heartbeat socket fails.
-    pub fn run(&self, shutdown: &AtomicBool) -> io::Result<()> {
+    pub fn run(&self, has_dlm_controld: bool, shutdown: &AtomicBool) -> io::Result<()> {
         let has_corosync = matches!(self.state().backend, MembershipBackend::Corosync(_));
         let mut ran = Ok(());
         if has_corosync {
-            self.follow_corosync(shutdown);
+            self.follow_corosync(has_dlm_controld, shutdown);
         } else {
             ran = self.run_builtin(shutdown);
         }

@@ -5,7 +5,8 @@ use std::ffi::{c_char, c_int, c_uint, c_void};
 use std::net::IpAddr;
 use std::os::fd::BorrowedFd;
 
-use super::{CorosyncError, DISPATCH_ALL, OneThread, accepted, checked};
+use super::connection::Connection;
+use super::{CorosyncError, checked};
 use crate::shared_library::{find, open};
 
 /// The most links that Corosync has (`CFG_MAX_LINKS`).
@@ -43,9 +44,6 @@ extern "C" fn on_shutdown(_: u64, _: c_int) {
 /// The functions of libcfg, without the prefix `corosync_cfg_`.
 struct Functions {
     initialize: unsafe extern "C" fn(*mut u64, *const OnShutdown) -> c_int,
-    finalize: unsafe extern "C" fn(u64) -> c_int,
-    fd_get: unsafe extern "C" fn(u64, *mut c_int) -> c_int,
-    dispatch: unsafe extern "C" fn(u64, c_int) -> c_int,
     replyto_shutdown: unsafe extern "C" fn(u64, c_int) -> c_int,
     kill_node: unsafe extern "C" fn(u64, c_uint, *const c_char) -> c_int,
     get_node_addrs: unsafe extern "C" fn(u64, c_uint, usize, *mut c_int, *mut NodeAddress) -> c_int,
@@ -54,9 +52,7 @@ struct Functions {
 /// A connection to Corosync's configuration service.
 pub struct Cfg {
     functions: Functions,
-    handle: u64,
-    socket: c_int,
-    _one_thread: OneThread,
+    connection: Connection,
 }
 
 impl Cfg {
@@ -66,44 +62,38 @@ impl Cfg {
         let functions: Functions = unsafe {
             Functions {
                 initialize: find(library, c"corosync_cfg_initialize")?,
-                finalize: find(library, c"corosync_cfg_finalize")?,
-                fd_get: find(library, c"corosync_cfg_fd_get")?,
-                dispatch: find(library, c"corosync_cfg_dispatch")?,
                 replyto_shutdown: find(library, c"corosync_cfg_replyto_shutdown")?,
                 kill_node: find(library, c"corosync_cfg_kill_node")?,
                 get_node_addrs: find(library, c"corosync_cfg_get_node_addrs")?,
             }
         };
-        let (mut handle, callback): (u64, OnShutdown) = (0, on_shutdown);
+        let callback: OnShutdown = on_shutdown;
         // SAFETY: the pointers have the expected types and outlive the call. The library copies the callback.
-        checked("connecting", unsafe { (functions.initialize)(&mut handle, &callback) })?;
-        let mut cfg: Self = Self { functions, handle, socket: -1, _one_thread: OneThread::default() };
-        // SAFETY: the handle is valid, the out-pointer refers to a live integer, and the type matches
-        // corosync/cfg.h. Corosync before 3.1.3 lacks the function, and shuts down without asking clients.
+        let connection: Connection = unsafe {
+            Connection::open(library, "corosync_cfg", |handle| (functions.initialize)(handle, &callback))?
+        };
+        // SAFETY: the handle is valid, and the type matches corosync/cfg.h. Corosync before 3.1.3 lacks the
+        // function, and shuts down without asking clients.
         unsafe {
-            checked("socket", (cfg.functions.fd_get)(handle, &mut cfg.socket))?;
             if let Ok(trackstart) =
                 find::<unsafe extern "C" fn(u64, u8) -> c_int>(library, c"corosync_cfg_trackstart")
             {
-                checked("shutdown requests", trackstart(handle, 0))?;
+                checked("shutdown requests", trackstart(connection.handle(), 0))?;
             }
         }
-        Ok(cfg)
+        Ok(Self { functions, connection })
     }
 
     pub fn socket(&self) -> BorrowedFd<'_> {
-        // SAFETY: the library keeps the descriptor open until the handle is finalised.
-        unsafe { BorrowedFd::borrow_raw(self.socket) }
+        self.connection.socket()
     }
 
     /// Answers a request to shut Corosync down, if one has arrived. Returns whether one had.
     pub fn answer_shutdown_request(&self, agrees: bool) -> Result<bool, CorosyncError> {
-        // SAFETY: the handle is valid, and the callback runs on this thread.
-        accepted("events", unsafe { (self.functions.dispatch)(self.handle, DISPATCH_ALL) })?;
-        let is_requested: bool = IS_SHUTDOWN_REQUESTED.take();
+        let is_requested: bool = self.connection.dispatch(|| IS_SHUTDOWN_REQUESTED.take())?;
         if is_requested {
             // SAFETY: the handle is valid. If Corosync misses the answer, it does not shut down.
-            unsafe { (self.functions.replyto_shutdown)(self.handle, agrees.into()) };
+            unsafe { (self.functions.replyto_shutdown)(self.connection.handle(), agrees.into()) };
         }
         Ok(is_requested)
     }
@@ -112,7 +102,7 @@ impl Cfg {
     pub fn kill(&self, node: u32) -> Result<(), CorosyncError> {
         // SAFETY: the handle is valid, and the reason is a C string.
         checked("killing a node", unsafe {
-            (self.functions.kill_node)(self.handle, node, c"dlm_controld".as_ptr())
+            (self.functions.kill_node)(self.connection.handle(), node, c"dlm_controld".as_ptr())
         })
     }
 
@@ -121,16 +111,15 @@ impl Cfg {
         let (mut count, mut all): (c_int, [NodeAddress; LINKS_MAX]) = Default::default();
         // SAFETY: the library writes the count, and at most `LINKS_MAX` addresses.
         let code: c_int = unsafe {
-            (self.functions.get_node_addrs)(self.handle, node, LINKS_MAX, &mut count, all.as_mut_ptr())
+            (self.functions.get_node_addrs)(
+                self.connection.handle(),
+                node,
+                LINKS_MAX,
+                &mut count,
+                all.as_mut_ptr(),
+            )
         };
         checked("a node's addresses", code)?;
         Ok(all.iter().take(usize::try_from(count).unwrap_or(0)).filter_map(NodeAddress::ip).collect())
-    }
-}
-
-impl Drop for Cfg {
-    fn drop(&mut self) {
-        // SAFETY: the handle is valid, and not used again.
-        unsafe { (self.functions.finalize)(self.handle) };
     }
 }

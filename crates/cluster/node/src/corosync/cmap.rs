@@ -2,6 +2,7 @@
 
 use std::ffi::{CString, c_char, c_int, c_void};
 
+use super::connection::Connection;
 use super::{CorosyncError, checked};
 use crate::shared_library::{find, open};
 
@@ -14,20 +15,17 @@ const VALUE_BYTES_MAX: usize = 1024;
 /// A connection to Corosync's configuration map.
 pub struct Cmap {
     get: unsafe extern "C" fn(u64, *const c_char, *mut u8, *mut usize, *mut c_int) -> c_int,
-    finalize: unsafe extern "C" fn(u64) -> c_int,
-    handle: u64,
+    connection: Connection,
 }
 
 impl Cmap {
     pub fn connect() -> Result<Self, CorosyncError> {
         let library: *mut c_void = open(c"libcmap.so.4")?;
-        let mut handle: u64 = 0;
         // SAFETY: the types match corosync/cmap.h for this soname, and the out-pointer refers to a live integer.
         unsafe {
             let initialize: unsafe extern "C" fn(*mut u64) -> c_int = find(library, c"cmap_initialize")?;
-            let (get, finalize) = (find(library, c"cmap_get")?, find(library, c"cmap_finalize")?);
-            checked("connecting", initialize(&mut handle))?;
-            Ok(Self { get, finalize, handle })
+            let connection: Connection = Connection::open(library, "cmap", |handle| initialize(handle))?;
+            Ok(Self { get: find(library, c"cmap_get")?, connection })
         }
     }
 
@@ -36,8 +34,9 @@ impl Cmap {
         let (mut value, mut len, mut kind): (Vec<u8>, usize, c_int) =
             (vec![0; VALUE_BYTES_MAX], VALUE_BYTES_MAX, 0);
         // SAFETY: the library writes at most `len` bytes of the value, and then its length and type.
-        let code: c_int =
-            unsafe { (self.get)(self.handle, key.as_ptr(), value.as_mut_ptr(), &mut len, &mut kind) };
+        let code: c_int = unsafe {
+            (self.get)(self.connection.handle(), key.as_ptr(), value.as_mut_ptr(), &mut len, &mut kind)
+        };
         if code == NO_SUCH_KEY {
             return Ok(None);
         }
@@ -56,12 +55,5 @@ impl Cmap {
             [byte] => Some(byte.into()),
             _ => bytes.try_into().ok().map(u32::from_ne_bytes),
         }))
-    }
-}
-
-impl Drop for Cmap {
-    fn drop(&mut self) {
-        // SAFETY: the handle is valid, and not used again.
-        unsafe { (self.finalize)(self.handle) };
     }
 }

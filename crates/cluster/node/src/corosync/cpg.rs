@@ -6,8 +6,10 @@ use std::os::fd::BorrowedFd;
 use std::ptr;
 
 use cluster_engine::dlm::controld::LeaveReason;
+use cluster_format::controld::MEMBERS_MAX;
 
-use super::{CorosyncError, DISPATCH_ALL, OneThread, accepted, checked, list};
+use super::connection::Connection;
+use super::{CorosyncError, accepted, checked, list};
 use crate::shared_library::{find, open};
 
 /// `CPG_MODEL_V1`, and its flag `CPG_MODEL_V1_DELIVER_INITIAL_TOTEM_CONF`.
@@ -43,6 +45,7 @@ struct Name {
 }
 
 /// `struct cpg_address`.
+#[derive(Clone, Copy, Default)]
 #[repr(C)]
 struct Address {
     node: u32,
@@ -131,22 +134,18 @@ unsafe extern "C" fn on_ring(_: u64, ring: RingId, _: u32, _: *const u32) {
 /// The functions of libcpg, without the prefix `cpg_`.
 struct Functions {
     model_initialize: unsafe extern "C" fn(*mut u64, c_int, *mut Model, *mut c_void) -> c_int,
-    finalize: unsafe extern "C" fn(u64) -> c_int,
-    fd_get: unsafe extern "C" fn(u64, *mut c_int) -> c_int,
     join: unsafe extern "C" fn(u64, *const Name) -> c_int,
     leave: unsafe extern "C" fn(u64, *const Name) -> c_int,
-    dispatch: unsafe extern "C" fn(u64, c_int) -> c_int,
     mcast_joined: unsafe extern "C" fn(u64, c_int, *const libc::iovec, c_uint) -> c_int,
     local_get: unsafe extern "C" fn(u64, *mut c_uint) -> c_int,
+    membership_get: unsafe extern "C" fn(u64, *const Name, *mut Address, *mut c_int) -> c_int,
 }
 
 /// A connection for one group. To the other members, dropping it without leaving is the death of this process.
 pub struct ProcessGroup {
     functions: Functions,
     name: Name,
-    handle: u64,
-    socket: c_int,
-    _one_thread: OneThread,
+    connection: Connection,
 }
 
 impl ProcessGroup {
@@ -160,13 +159,11 @@ impl ProcessGroup {
         let functions: Functions = unsafe {
             Functions {
                 model_initialize: find(library, c"cpg_model_initialize")?,
-                finalize: find(library, c"cpg_finalize")?,
-                fd_get: find(library, c"cpg_fd_get")?,
                 join: find(library, c"cpg_join")?,
                 leave: find(library, c"cpg_leave")?,
-                dispatch: find(library, c"cpg_dispatch")?,
                 mcast_joined: find(library, c"cpg_mcast_joined")?,
                 local_get: find(library, c"cpg_local_get")?,
+                membership_get: find(library, c"cpg_membership_get")?,
             }
         };
         let mut bytes: [u8; NAME_BYTES_MAX] = [0; NAME_BYTES_MAX];
@@ -179,40 +176,53 @@ impl ProcessGroup {
             ring: on_ring,
             flags: INITIAL_RING,
         };
-        let mut handle: u64 = 0;
         // SAFETY: the pointers have the expected types and outlive the call. The library copies the model.
-        checked("joining", unsafe {
-            (functions.model_initialize)(&mut handle, MODEL_V1, &mut model, ptr::null_mut())
-        })?;
-        let mut group: Self = Self { functions, name, handle, socket: -1, _one_thread: OneThread::default() };
-        // SAFETY: the handle is valid, and the out-pointer refers to a live integer.
-        checked("socket", unsafe { (group.functions.fd_get)(handle, &mut group.socket) })?;
-        Ok(group)
+        let connection: Connection = unsafe {
+            Connection::open(library, "cpg", |handle| {
+                (functions.model_initialize)(handle, MODEL_V1, &mut model, ptr::null_mut())
+            })?
+        };
+        Ok(Self { functions, name, connection })
     }
 
     pub fn socket(&self) -> BorrowedFd<'_> {
-        // SAFETY: the library keeps the descriptor open until the handle is finalised.
-        unsafe { BorrowedFd::borrow_raw(self.socket) }
+        self.connection.socket()
     }
 
     /// The node id that Corosync uses for this node.
     pub fn own_node(&self) -> Result<u32, CorosyncError> {
         let mut node: c_uint = 0;
         // SAFETY: the out-pointer refers to a live integer.
-        checked("own node", unsafe { (self.functions.local_get)(self.handle, &mut node) })?;
+        checked("own node", unsafe { (self.functions.local_get)(self.connection.handle(), &mut node) })?;
         Ok(node)
+    }
+
+    /// The nodes that have a member of the group, whether or not this connection has joined it.
+    pub fn nodes(&self) -> Result<Vec<u32>, CorosyncError> {
+        let (mut all, mut count): ([Address; MEMBERS_MAX], c_int) =
+            ([Address::default(); MEMBERS_MAX], MEMBERS_MAX as c_int);
+        // SAFETY: the library only reads the name, and writes the count and at most `MEMBERS_MAX` addresses.
+        checked("a group's members", unsafe {
+            (self.functions.membership_get)(
+                self.connection.handle(),
+                &self.name,
+                all.as_mut_ptr(),
+                &mut count,
+            )
+        })?;
+        Ok(all.iter().take(usize::try_from(count).unwrap_or(0)).map(|address| address.node).collect())
     }
 
     /// Joins the group. Returns `false` if Corosync is busy and the caller must retry.
     pub fn join(&self) -> Result<bool, CorosyncError> {
         // SAFETY: the handle is valid, and the library only reads the name.
-        accepted("joining", unsafe { (self.functions.join)(self.handle, &self.name) })
+        accepted("joining", unsafe { (self.functions.join)(self.connection.handle(), &self.name) })
     }
 
     /// Leaves the group cleanly. Returns `false` if Corosync is busy and the caller must retry.
     pub fn leave(&self) -> Result<bool, CorosyncError> {
         // SAFETY: the handle is valid, and the library only reads the name.
-        accepted("leaving", unsafe { (self.functions.leave)(self.handle, &self.name) })
+        accepted("leaving", unsafe { (self.functions.leave)(self.connection.handle(), &self.name) })
     }
 
     /// Sends a message to all members, including this one. Returns `false` if Corosync is busy and the caller
@@ -221,21 +231,13 @@ impl ProcessGroup {
         let bytes: libc::iovec =
             libc::iovec { iov_base: message.as_ptr().cast_mut().cast(), iov_len: message.len() };
         // SAFETY: the library only reads the message, and only during the call.
-        accepted("a message", unsafe { (self.functions.mcast_joined)(self.handle, AGREED, &bytes, 1) })
+        accepted("a message", unsafe {
+            (self.functions.mcast_joined)(self.connection.handle(), AGREED, &bytes, 1)
+        })
     }
 
     /// The events that have arrived. Fails if the connection to Corosync is lost.
     pub fn events(&self) -> Result<Vec<GroupEvent>, CorosyncError> {
-        // SAFETY: the handle is valid, and the callbacks run on this thread.
-        let code: c_int = unsafe { (self.functions.dispatch)(self.handle, DISPATCH_ALL) };
-        let events: Vec<GroupEvent> = EVENTS.take();
-        accepted("events", code).map(|_| events)
-    }
-}
-
-impl Drop for ProcessGroup {
-    fn drop(&mut self) {
-        // SAFETY: the handle is valid, and not used again.
-        unsafe { (self.functions.finalize)(self.handle) };
+        self.connection.dispatch(|| EVENTS.take())
     }
 }

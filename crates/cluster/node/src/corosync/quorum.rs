@@ -4,7 +4,8 @@ use std::cell::RefCell;
 use std::ffi::{c_int, c_uint, c_void};
 use std::os::fd::BorrowedFd;
 
-use super::{CorosyncError, DISPATCH_ALL, OneThread, accepted, checked, list};
+use super::connection::Connection;
+use super::{CorosyncError, checked, list};
 use crate::shared_library::{find, open};
 
 /// Asks for the current state and for later changes (`CS_TRACK_CURRENT | CS_TRACK_CHANGES`).
@@ -38,18 +39,13 @@ unsafe extern "C" fn on_quorum(_: u64, is_quorate: u32, ring: u64, len: u32, mem
 struct Functions {
     initialize: unsafe extern "C" fn(*mut u64, *const Notify, *mut u32) -> c_int,
     trackstart: unsafe extern "C" fn(u64, c_uint) -> c_int,
-    fd_get: unsafe extern "C" fn(u64, *mut c_int) -> c_int,
-    dispatch: unsafe extern "C" fn(u64, c_int) -> c_int,
-    finalize: unsafe extern "C" fn(u64) -> c_int,
     getquorate: unsafe extern "C" fn(u64, *mut c_int) -> c_int,
 }
 
 /// A subscription to quorum notifications. The first has the current state.
 pub struct Quorum {
     functions: Functions,
-    handle: u64,
-    socket: c_int,
-    _one_thread: OneThread,
+    connection: Connection,
 }
 
 impl Quorum {
@@ -60,35 +56,26 @@ impl Quorum {
             Functions {
                 initialize: find(library, c"quorum_initialize")?,
                 trackstart: find(library, c"quorum_trackstart")?,
-                fd_get: find(library, c"quorum_fd_get")?,
-                dispatch: find(library, c"quorum_dispatch")?,
-                finalize: find(library, c"quorum_finalize")?,
                 getquorate: find(library, c"quorum_getquorate")?,
             }
         };
-        let (mut handle, mut kind, notify): (u64, u32, Notify) = (0, 0, on_quorum);
+        let (mut kind, notify): (u32, Notify) = (0, on_quorum);
         // SAFETY: the pointers have the expected types and outlive the call. The library copies the callback.
-        checked("quorum", unsafe { (functions.initialize)(&mut handle, &notify, &mut kind) })?;
-        let mut quorum: Self = Self { functions, handle, socket: -1, _one_thread: OneThread::default() };
-        // SAFETY: the handle is valid, and the out-pointer refers to a live integer.
-        unsafe {
-            checked("socket", (quorum.functions.fd_get)(handle, &mut quorum.socket))?;
-            checked("quorum", (quorum.functions.trackstart)(handle, TRACK))?;
-        }
-        Ok(quorum)
+        let connection: Connection = unsafe {
+            Connection::open(library, "quorum", |handle| (functions.initialize)(handle, &notify, &mut kind))?
+        };
+        // SAFETY: the handle is valid.
+        checked("quorum", unsafe { (functions.trackstart)(connection.handle(), TRACK) })?;
+        Ok(Self { functions, connection })
     }
 
     pub fn socket(&self) -> BorrowedFd<'_> {
-        // SAFETY: the library keeps the descriptor open until the handle is finalised.
-        unsafe { BorrowedFd::borrow_raw(self.socket) }
+        self.connection.socket()
     }
 
     /// The notifications that have arrived. Fails if the connection to Corosync is lost.
     pub fn events(&self) -> Result<Vec<QuorumEvent>, CorosyncError> {
-        // SAFETY: the handle is valid, and the callback runs on this thread.
-        let code: c_int = unsafe { (self.functions.dispatch)(self.handle, DISPATCH_ALL) };
-        let events: Vec<QuorumEvent> = EVENTS.take();
-        accepted("events", code).map(|_| events)
+        self.connection.dispatch(|| EVENTS.take())
     }
 
     /// Makes a round trip to Corosync's main loop, which shows that it is alive and has sent all earlier
@@ -96,13 +83,6 @@ impl Quorum {
     pub fn ping(&self) -> Result<(), CorosyncError> {
         let mut is_quorate: c_int = 0;
         // SAFETY: the out-pointer refers to a live integer.
-        checked("quorum", unsafe { (self.functions.getquorate)(self.handle, &mut is_quorate) })
-    }
-}
-
-impl Drop for Quorum {
-    fn drop(&mut self) {
-        // SAFETY: the handle is valid, and not used again.
-        unsafe { (self.functions.finalize)(self.handle) };
+        checked("quorum", unsafe { (self.functions.getquorate)(self.connection.handle(), &mut is_quorate) })
     }
 }

@@ -12,6 +12,7 @@ use cluster_format::NodeId;
 use control::{ControlError, Server};
 
 use super::controld::{ClusterInfo, ClusterInfoError, GroupState, UnfenceError, unfence};
+use super::protocol::ProtocolError;
 use super::{DlmService, RETRY_INTERVAL, Running, State};
 
 /// Why an administrative request was refused.
@@ -23,6 +24,8 @@ enum AdminError {
     ClusterInfo(#[from] ClusterInfoError),
     #[error(transparent)]
     Unfence(#[from] UnfenceError),
+    #[error(transparent)]
+    Protocol(#[from] ProtocolError),
     #[error(transparent)]
     Io(#[from] io::Error),
     #[error("the cluster daemon fences the nodes: use `lockstep cluster confirm-off`")]
@@ -165,6 +168,7 @@ impl DlmService {
     /// Handles `dlm_tool join`: joins the lockspace on behalf of a placeholder client, so that this node
     /// stays a member even if no program uses it.
     fn pin_lockspace(self: &Arc<Self>, name: String) -> Result<(), AdminError> {
+        self.check_protocols(&name)?;
         let mut state = self.state();
         if state.run.is_none() {
             return Err(AdminError::NotRunning);

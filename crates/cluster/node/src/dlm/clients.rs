@@ -25,11 +25,12 @@ impl DlmService {
         let mut incoming = BufReader::new(stream);
         while let Ok(bytes) = frame::receive(&mut incoming, "request", None) {
             queue.wait_for_space();
+            let request: Result<ClientRequest, String> = self.accept_request(&bytes);
             let mut state = self.state();
             if !state.is_connection_of(number, &queue) {
                 return;
             }
-            match frame::decode("request", &bytes) {
+            match request {
                 Ok(request) => {
                     if let ClientRequest::Resume(token) = request
                         && let Some(resumed) =
@@ -52,7 +53,7 @@ impl DlmService {
                     }
                 }
                 Err(why) => {
-                    let refused = frame::encode("event", &ClientEvent::Refused(why.to_string()));
+                    let refused = frame::encode("event", &ClientEvent::Refused(why));
                     queue.send(&refused.expect("a refusal is small"));
                     break;
                 }
@@ -66,6 +67,15 @@ impl DlmService {
         state.pids.remove(&number);
         self.drive(&mut state, |manager, out| manager.disconnect_client(number, out));
         self.publish_reports(&mut state);
+    }
+
+    /// Decodes a request, or says why the client is refused.
+    fn accept_request(&self, bytes: &[u8]) -> Result<ClientRequest, String> {
+        let request: ClientRequest = frame::decode("request", bytes).map_err(|why| why.to_string())?;
+        if let ClientRequest::Join(name) = &request {
+            self.check_protocols(name).map_err(|why| why.to_string())?;
+        }
+        Ok(request)
     }
 }
 

@@ -25,6 +25,7 @@ pub use cluster_info::{ClusterInfo, ClusterInfoError};
 use fence_agents::FenceAgents;
 pub use fence_agents::{UnfenceError, unfence};
 use groups::Groups;
+pub(super) use notices::log;
 
 /// The pause before a request that Corosync was too busy for is repeated.
 const BUSY_INTERVAL: Duration = Duration::from_millis(2);
@@ -220,7 +221,7 @@ impl Session {
                 self.to_kill.push(node);
             }
             Action::Disconnect(node) => state.close_connections(node),
-            Action::Notice(notice) => notices::log(notice, state),
+            Action::Notice(notice) => log(notice, state),
         }
     }
 
@@ -236,7 +237,9 @@ impl Session {
 }
 
 /// Repeats a request for as long as Corosync is busy, but no more than ten seconds.
-fn patiently<T>(mut request: impl FnMut() -> Result<T, CorosyncError>) -> Result<T, CorosyncError> {
+pub(super) fn patiently<T>(
+    mut request: impl FnMut() -> Result<T, CorosyncError>,
+) -> Result<T, CorosyncError> {
     let deadline: Instant = now() + Duration::from_secs(10);
     loop {
         match request() {

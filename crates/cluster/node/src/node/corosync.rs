@@ -14,13 +14,24 @@ use crate::corosync::{self, CorosyncError, GroupEvent, Process, ProcessGroup, Qu
 use crate::membership::MembershipBackend;
 
 /// The closed process group (CPG) that the daemons of all nodes join.
-const GROUP: &str = "lockstep";
+pub const DAEMON_GROUP: &str = "lockstep";
+
+/// The group that a daemon with `--dlm-controld` joins first, to show that it has the option. It has no messages.
+pub const CONTROLD_GROUP: &str = "lockstep:dlm-controld";
 
 /// The pause between attempts to connect to Corosync.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 fn member((node, process): Process) -> Member {
     Member { node, incarnation: process.into() }
+}
+
+fn join(name: &str) -> Result<ProcessGroup, CorosyncError> {
+    let group: ProcessGroup = ProcessGroup::connect(name.as_bytes())?;
+    while !group.join()? {
+        std::thread::sleep(RETRY_INTERVAL);
+    }
+    Ok(group)
 }
 
 /// The group membership, ring and quorum, as accumulated from Corosync's callbacks.
@@ -57,10 +68,10 @@ impl RingState {
 
 impl Node {
     /// Follows Corosync's membership until shutdown, reconnecting whenever the connection fails.
-    pub(super) fn follow_corosync(&self, shutdown: &AtomicBool) {
+    pub(super) fn follow_corosync(&self, has_dlm_controld: bool, shutdown: &AtomicBool) {
         let mut last_error: Option<CorosyncError> = None;
         while !shutdown.load(Relaxed) {
-            let Err(why) = self.follow(shutdown) else { return };
+            let Err(why) = self.follow(has_dlm_controld, shutdown) else { return };
             // Without Corosync this node has no quorum, and stops its resources.
             self.handle_corosync_event(CorosyncEvent::Quorate(false));
             if last_error.as_ref() != Some(&why) {
@@ -82,12 +93,10 @@ impl Node {
         });
     }
 
-    fn follow(&self, shutdown: &AtomicBool) -> Result<(), CorosyncError> {
-        let (group, quorum): (ProcessGroup, Quorum) =
-            (ProcessGroup::connect(GROUP.as_bytes())?, Quorum::connect()?);
-        while !group.join()? {
-            std::thread::sleep(RETRY_INTERVAL);
-        }
+    fn follow(&self, has_dlm_controld: bool, shutdown: &AtomicBool) -> Result<(), CorosyncError> {
+        let quorum: Quorum = Quorum::connect()?;
+        let marker: Option<ProcessGroup> = has_dlm_controld.then(|| join(CONTROLD_GROUP)).transpose()?;
+        let group: ProcessGroup = join(DAEMON_GROUP)?;
         let known = group.own_node()?;
         if known != self.id {
             return Err(CorosyncError::NodeId { actual: known, configured: self.id });
@@ -95,6 +104,8 @@ impl Node {
         let (mut ring_state, mut waits_since) = (RingState::default(), Some(Instant::now()));
         while !shutdown.load(Relaxed) {
             corosync::wait(&[group.socket(), quorum.socket()], self.settings.config().heartbeat_interval);
+            // Corosync would queue the group's changes for ever.
+            marker.as_ref().map(ProcessGroup::events).transpose()?;
             for callback in group.events()? {
                 match callback {
                     GroupEvent::Ring(number) => {

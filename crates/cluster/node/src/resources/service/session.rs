@@ -178,6 +178,11 @@ impl ResourceService {
                 Some(Outgoing::Message(message)) => message,
                 Some(Outgoing::Lockspaces) => {
                     let (incarnation, reports) = self.dlm.reports();
+                    // The coordinator starts no lockspace without this node's report. That holds back a node of
+                    // release 0.1.0, which does not look for the other protocol.
+                    if self.dlm.is_on_corosync() && !reports.is_empty() {
+                        continue;
+                    }
                     MemberMessage::Lockspaces { number: lockspaces_received, incarnation, reports }
                 }
                 Some(Outgoing::Report) => MemberMessage::Report {
