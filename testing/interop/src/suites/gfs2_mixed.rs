@@ -6,6 +6,7 @@
 mod administration;
 mod capture;
 mod cluster;
+mod cluster_daemon;
 mod coherence;
 mod configuration;
 mod daemons;
@@ -109,6 +110,9 @@ const SCENARIOS: &[Scenario<Stage>] = &[
     scenario!("frozen-by-us", PAIR, |cluster| administration::freeze(cluster, OURS, THE_KERNEL)),
     scenario!("plock-ownership-is-refused", PAIR, |cluster| mounts::refused(cluster, THE_KERNEL, OURS)),
     scenario!("nodir-is-refused", PAIR, |cluster| lock_manager::nodir_refused(cluster, THE_KERNEL, OURS)),
+    scenario!("weights-are-refused", PAIR, |cluster| lock_manager::weights_refused(
+        cluster, THE_KERNEL, OURS
+    )),
     scenario!("we-withdraw", PAIR, |cluster| dirty_journal::withdraw(cluster, THE_KERNEL, OURS)),
     scenario!("our-mount-is-killed", PAIR, |cluster| dirty_journal::killed(cluster, THE_KERNEL, OURS)),
     scenario!("we-spectate", PAIR, |cluster| mounts::spectator(cluster, THE_KERNEL, OURS)),
@@ -132,6 +136,7 @@ const SCENARIOS: &[Scenario<Stage>] = &[
     scenario!("failed-fencing-is-acknowledged", TWO_KERNELS, lock_manager::fence_ack),
     scenario!("our-lock-manager-is-killed", TWO_KERNELS, failures::lock_manager_killed),
     scenario!("a-kernel-is-cut-off", TWO_KERNELS, failures::cut_off),
+    scenario!("a-kernel-merges-with-its-locks", TWO_KERNELS, lock_manager::stateful_merge),
     scenario!("a-kernel-dies-while-recovering", TWO_KERNELS, failures::second_cut),
     scenario!("we-mount-first-after-a-blackout", TWO_KERNELS, failures::blackout),
     scenario!("history-with-two-of-ours", TWO_OF_OURS, |cluster| coherence::history(cluster, COHERENT)),
@@ -141,8 +146,11 @@ const SCENARIOS: &[Scenario<Stage>] = &[
     scenario!("ours-dies-holding-file-locks", TWO_OF_OURS, file_locks::holder_dies),
     scenario!("the-kernels-dlm_controld-is-killed", TWO_OF_OURS, failures::lock_manager_killed),
     scenario!("ours-is-cut-off", TWO_OF_OURS, failures::cut_off),
+    scenario!("ours-merges-with-its-locks", TWO_OF_OURS, lock_manager::stateful_merge),
     scenario!("ours-dies-while-recovering", TWO_OF_OURS, failures::second_cut),
     scenario!("the-kernel-mounts-first-after-a-blackout", TWO_OF_OURS, failures::blackout),
+    scenario!("cluster-daemons-share-and-fence", cluster_daemon::LAYOUT, cluster_daemon::share_and_fence),
+    scenario!("cluster-daemons-disagree", cluster_daemon::LAYOUT, cluster_daemon::disagree),
     scenario!("rolling-migration-in-place", migration::LAYOUT, migration::in_place),
     scenario!("rolling-migration-by-replacement", migration::LAYOUT, migration::by_replacement),
 ];

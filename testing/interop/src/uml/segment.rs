@@ -72,6 +72,12 @@ impl Segment {
         Ok(())
     }
 
+    /// Undoes [`Self::isolate`].
+    pub fn reconnect(&self, port: &str) -> anyhow::Result<()> {
+        output(&mut words(&format!("ip link set {port} master br0")))?;
+        Ok(())
+    }
+
     /// Sets a veth from [`Self::plug_namespace`] up or down. While it is down, frames are dropped silently.
     /// Do not use this on a tap: User Mode Linux does not recover from that.
     pub fn set_cable(&self, port: &str, plugged: bool) -> anyhow::Result<()> {

@@ -234,6 +234,12 @@ impl Cluster {
         self.rack.segment.isolate(&self.node(id).port())
     }
 
+    /// Connects the node `id` to the network again.
+    pub fn reconnect(&self, id: usize) -> anyhow::Result<()> {
+        self.transcript.note(&format!("{} is connected again", self.node(id)));
+        self.rack.segment.reconnect(&self.node(id).port())
+    }
+
     /// Waits until a node has fenced `victim`, and returns that node's id.
     pub fn await_fencing(&self, victim: usize) -> anyhow::Result<usize> {
         let find = || {
