@@ -203,3 +203,30 @@ fn gfs2_on_two_primaries_survives_restarts_and_a_power_cut() {
     alpha.run("pcs resource disable fs-clone --wait=80");
     alpha.run("fsck.gfs2 -n /dev/drbd0");
 }
+
+#[test]
+fn our_dlm_stonith_has_pacemaker_fence_a_node_once() {
+    if !testing_lab::can_run("our_dlm_stonith_has_pacemaker_fence_a_node_once") {
+        return;
+    }
+    let resources = "resource create dlm ocf:pacemaker:controld args='-s 0 -j 0' clone";
+    let cluster = Cluster::up("pcmk-stonith", SINGLE_PRIMARY, "-p lock_nolock", resources);
+    let (alpha, bravo) = (cluster.site.server("alpha"), cluster.site.server("bravo"));
+    // Without the dlm package's agent, the lock manager runs its own.
+    cluster.site.all("rm /usr/sbin/dlm_stonith");
+    for server in [&alpha, &bravo] {
+        server.wait("lockstep dlm_tool status");
+        server.run("lockstep dlm_tool join test");
+    }
+    let before = alpha.run("date +%s");
+    let fencings = || alpha.run("stonith_admin --history bravo --verbose | grep -c successful || true");
+
+    // Pacemaker has no reason of its own to fence this node.
+    alpha.run("lockstep dlm_stonith -n 2");
+    alpha.wait("lockstep dlm_tool dump | grep 'node 1 reports that node 2 is fenced'");
+    alpha.wait("lockstep dlm_tool ls test | grep '^members *1 $'");
+    alpha.run("stonith_admin --history bravo --verbose | grep 'stonith-api.*successful\\|successful.*stonith-api'; crm_resource --wait");
+    let count = fencings();
+    alpha.run(&format!("printf 'node=2\\nfail_time={}\\n' | lockstep dlm_stonith", before.trim()));
+    assert_eq!(fencings(), count, "the node was fenced again");
+}
