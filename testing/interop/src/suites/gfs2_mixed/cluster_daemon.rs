@@ -5,7 +5,7 @@ use anyhow::ensure;
 use super::cluster::{Cluster, OPTIONS};
 use super::job::Job;
 use super::node::{Implementation, Node};
-use super::services::{mount, stop_dlm, unmount};
+use super::services::{mount, start_dlm, stop_dlm, unmount};
 use super::workload::Workload;
 
 /// Every node needs the cluster daemon.
@@ -72,23 +72,34 @@ pub fn share_and_fence(cluster: &mut Cluster) -> anyhow::Result<()> {
     power_off(cluster)
 }
 
-/// Node 2 lacks `--dlm-controld`, so neither side may mount. Node 1 may once that daemon has left.
+/// Node 2 lacks `--dlm-controld`, and node 3 changes to a separate `dlm_controld`. Neither side may mount while the
+/// other could.
 pub fn disagree(cluster: &mut Cluster) -> anyhow::Result<()> {
+    const REFUSAL: &str = "the cluster daemon of node 2 runs without --dlm-controld";
     let daemons = start_daemons(cluster, [WITH_OPTION, "", WITH_OPTION])?;
+    let stop_daemon = |id: usize| {
+        cluster.node(id).run(&format!("kill $(cat {})", daemons[id - 1].file("pid").display()))?;
+        daemons[id - 1].wait()
+    };
     cluster.format_default()?;
-    let (first, second) = (cluster.node(1), cluster.node(2));
-    first.refused(MOUNT, "the cluster daemon of node 2 runs without --dlm-controld")?;
-    first.refused("lockstep dlm_tool join other", "node 2 runs without --dlm-controld")?;
+    let [first, second, third] = [1, 2, 3].map(|id| cluster.node(id));
+    first.refused(MOUNT, REFUSAL)?;
+    first.refused("lockstep dlm_tool join other", REFUSAL)?;
     second.refused(MOUNT, "uses dlm_controld's protocol")?;
-    second.run(&format!("kill $(cat {})", daemons[1].file("pid").display()))?;
-    daemons[1].wait()?;
+    stop_daemon(3)?;
+    start_dlm(&third, "-s 0")?;
+    third.refused(MOUNT, REFUSAL)?;
+
+    stop_daemon(2)?;
     mount(&first, OPTIONS)?;
+    mount(&third, OPTIONS)?;
     first.run("echo fine >$top/file")?;
-    // The daemon returns while the file system is in use.
     Job::start(&second, "exec lockstep cluster daemon --corosync")?;
     await_lock_manager(&second)?;
-    second.refused(MOUNT, "uses dlm_controld's protocol")?;
-    first.expect("cat $top/file", "fine")?;
+    second.refused(MOUNT, "node 1 uses dlm_controld's protocol")?;
     unmount(&first)?;
+    stop_daemon(1)?;
+    second.refused(MOUNT, "node 3 uses dlm_controld's protocol")?;
+    third.expect("cat $top/file", "fine")?;
     power_off(cluster)
 }
