@@ -333,6 +333,28 @@ fn a_cluster_with_another_protocol_is_refused_by_name() {
     assert!(cluster.nodes[&1].refusal.as_ref().unwrap().contains("daemon protocol 2.1.1"));
 }
 
+/// The grant overtakes the cancel, and the master leaves without an answer to that.
+#[test]
+fn a_lock_that_is_granted_after_its_client_has_gone_is_released_in_recovery() {
+    let mut cluster = Cluster::default();
+    (1..=2).for_each(|id| cluster.boot(id));
+    cluster.settle(5);
+    for id in [2, 1] {
+        cluster.mount(id);
+        cluster.settle(30);
+        cluster.work(id, false);
+        cluster.settle(5);
+    }
+    [1, 2].into_iter().for_each(|id| cluster.unmount(id));
+    cluster.mount(1);
+    cluster.deliver_packets(1);
+    while cluster.perform(2, true) {}
+    cluster.receive(2);
+    cluster.settle(30);
+    cluster.work(1, false);
+    assert!(cluster.nodes[&1].holds[0]);
+}
+
 /// Nodes 1 and 2 have started at second 100, and node 3 stays away.
 fn without_the_third_node() -> Cluster {
     let mut cluster = Cluster { fences_unseen: true, now_s: 100, ..Cluster::default() };

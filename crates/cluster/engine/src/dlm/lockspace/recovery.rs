@@ -453,6 +453,8 @@ impl Lockspace {
             names.entry(lkb.name.clone()).or_default().push(*number);
         }
         for (number, outcome) in ended {
+            // The lock of a client that has gone is released only when its cancel has ended.
+            out.extend((outcome == LockResult::NoOp).then_some(Effect::Completion(number, outcome)));
             self.complete(number, outcome, out);
         }
         self.rsbs.retain(|name, rsb| match rsb.master {
