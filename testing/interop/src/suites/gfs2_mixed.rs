@@ -99,6 +99,7 @@ const SCENARIOS: &[Scenario<Stage>] = &[
         cluster, OURS, THE_KERNEL
     )),
     scenario!("directories-move", PAIR, names::directories_move),
+    scenario!("moved-directory-is-stale", PAIR, names::moved_directory_is_stale),
     scenario!("lock-order", PAIR, names::lock_order),
     scenario!("statfs", PAIR, space::statfs),
     scenario!("full-disk", PAIR, space::full_disk),

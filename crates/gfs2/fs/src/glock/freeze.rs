@@ -1,6 +1,8 @@
 //! Cluster-wide freeze. Every node holds the freeze glock while it may write: it freezes itself before it
 //! releases the glock, and thaws when it has reacquired it. The freezing node takes the glock exclusively.
 
+use std::time::Duration;
+
 use gfs2_format::log::FLUSH_FREEZE;
 use rustix::io::Errno;
 use threads::{Instant, MutexGuard};
@@ -92,6 +94,8 @@ impl FileSystem {
     }
 
     fn finish_freeze_glock(&self, mode: LockMode) -> Result<(), Error> {
-        self.with_glocks(|glocks| glocks.finish_promote(LockName::FREEZE, mode, Some(mode), Instant::now()))
+        self.with_glocks(|glocks| {
+            glocks.finish_promote(LockName::FREEZE, mode, Some(mode), Instant::now(), Duration::ZERO)
+        })
     }
 }

@@ -257,7 +257,10 @@ impl FileSystem {
             .map_err(failed)?;
             core = self.core()?;
             let glocks: &mut GlockTable = glock_table(&mut core);
-            glocks.finish_promote(name, mode, granted, Instant::now());
+            // Only kernel nodes keep a glock for long.
+            let waited: Duration =
+                if dlm.has_kernel_peers() { acquisition.since.elapsed() } else { Duration::ZERO };
+            glocks.finish_promote(name, mode, granted, Instant::now(), waited);
             if glocks.has_waiters() {
                 self.cluster.notify();
             }

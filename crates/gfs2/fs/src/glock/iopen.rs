@@ -1,5 +1,9 @@
 //! Takes the iopen glock of an unlinked inode exclusively, so that it can be deleted.
 
+use std::time::Duration;
+
+use threads::Instant;
+
 use super::name::{LockMode, LockName};
 use super::table::acquire::Exclusive;
 use crate::error::Error;
@@ -28,7 +32,7 @@ impl FileSystem {
         }
         let granted: Option<LockMode> = is_granted.then_some(LockMode::Exclusive);
         self.with_glocks(|glocks| {
-            glocks.finish_promote(name, LockMode::Exclusive, granted, threads::Instant::now())
+            glocks.finish_promote(name, LockMode::Exclusive, granted, Instant::now(), Duration::ZERO)
         })?;
         self.cluster.notify();
         Ok(is_granted)

@@ -8,23 +8,16 @@ pub(super) mod acquire;
 pub(super) mod demote;
 mod kernel;
 mod resume;
+mod tenure;
 
-use std::cell::Cell;
 use std::collections::VecDeque;
-use std::time::Duration;
 
 use rustc_hash::FxHashMap;
 use threads::Instant;
 
+use self::tenure::Tenure;
 use super::name::{LockMode, LockName};
 use super::thread::is_held_by_thread;
-
-/// How long a node keeps a glock in active use despite requests from other nodes. A handover costs as much as
-/// many operations.
-const MIN_HOLD_TIME: Duration = Duration::from_millis(10);
-
-/// A glock that has not been used for this long no longer counts as in active use.
-const USE_INTERVAL: Duration = Duration::from_micros(100);
 
 /// Maximum number of inodes whose glocks stay cached after the kernel has forgotten them.
 const IDLE_INODES_MAX: usize = 10_000;
@@ -74,28 +67,12 @@ struct Glock {
     is_cached_by_kernel: bool,
     /// Whether the kernel has cached pages of the inode.
     page_cache: PageCacheState,
-    /// The time at which the lock manager granted the current mode.
-    granted_at: Option<Instant>,
-    /// The time of the last check for active use. Set only while another node wants the glock.
-    checked_at: Option<Instant>,
-    /// A file system operation has used the glock since the last check for active use (`checked_at`).
-    is_used: Cell<bool>,
+    tenure: Tenure,
 }
 
 impl Glock {
     fn is_in_use(&self) -> bool {
         self.holders > 0 || self.lookups > 0 || self.has_unknown_lookups
-    }
-
-    /// Returns whether a demotion should be delayed because the glock is in active use and within its minimum
-    /// hold time. Starts a new `USE_INTERVAL` if the last one is over.
-    fn poll_hold_time(&mut self, now: Instant) -> bool {
-        let (Some(granted_at), Some(checked_at)) = (self.granted_at, self.checked_at) else { return false };
-        if now < checked_at + USE_INTERVAL {
-            return now < granted_at + MIN_HOLD_TIME;
-        }
-        self.checked_at = Some(now);
-        self.is_used.replace(false) && now < granted_at + MIN_HOLD_TIME
     }
 
     /// Returns whether cached pages must be invalidated before the glock is demoted to `target`.
@@ -138,7 +115,7 @@ impl GlockTable {
     /// recently used.
     pub fn is_usable(&self, name: LockName, mode: LockMode) -> bool {
         self.glocks.get(&name).is_some_and(|glock| {
-            glock.is_used.set(true);
+            glock.tenure.mark_used();
             !glock.is_changing
                 && glock.mode >= Some(mode)
                 && (!glock.is_demote_pending || is_held_by_thread(name))
@@ -197,31 +174,5 @@ impl GlockTable {
     /// Returns a glock whose mode the current thread is changing.
     fn changing(&mut self, name: LockName) -> &mut Glock {
         self.glocks.get_mut(&name).expect("only this thread changes the glock")
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use threads::Instant;
-
-    use super::{Glock, MIN_HOLD_TIME, USE_INTERVAL};
-
-    #[test]
-    fn a_busy_glock_is_kept_only_for_the_minimum_hold_time() {
-        let start = Instant::now();
-        let mut glock = Glock { granted_at: Some(start), ..Glock::default() };
-        assert!(!glock.poll_hold_time(start), "no other node wants the glock");
-        glock.checked_at = Some(start);
-        let mut now = start;
-        while now < start + MIN_HOLD_TIME {
-            assert!(glock.poll_hold_time(now), "{:?}", now - start);
-            glock.is_used.set(true);
-            now += USE_INTERVAL;
-        }
-        assert!(!glock.poll_hold_time(now), "the minimum hold time is over");
-
-        glock = Glock { granted_at: Some(start), checked_at: Some(start), ..Glock::default() };
-        assert!(glock.poll_hold_time(start));
-        assert!(!glock.poll_hold_time(start + USE_INTERVAL), "the glock was idle for a whole interval");
     }
 }

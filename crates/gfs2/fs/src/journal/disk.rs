@@ -118,7 +118,8 @@ impl Journal {
         let mut last: Option<LogHeader> = None;
         let mut at = 0;
         while at < self.blocks {
-            let blocks = CHUNK_BLOCKS.min(self.blocks - at);
+            // Start with small reads: the head of a little-used journal is near its beginning.
+            let blocks: u32 = at.clamp(CHUNK_BLOCKS / 16, CHUNK_BLOCKS).min(self.blocks - at);
             for (block, number) in self.read(device, at, blocks)?.chunks(self.size.bytes()).zip(at..) {
                 let Ok(header) = LogHeader::read(block, number) else { continue };
                 match last {

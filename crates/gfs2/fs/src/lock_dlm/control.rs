@@ -82,7 +82,11 @@ impl LockDlm {
     /// This node no longer counts as mounted.
     pub(crate) fn request_replay(&self) -> Result<(), Errno> {
         self.convert(LockName::MOUNTED, Mode::Nl, None)?;
-        self.try_mode(LockName::LIVE, Mode::Ex, Flags::NO_QUEUE_BAST).map(drop)
+        // A grant would make a mounting node take this one for a `lock_nolock` mount.
+        if !self.is_last_mounted()? && self.try_mode(LockName::LIVE, Mode::Ex, Flags::NO_QUEUE_BAST)? {
+            self.unlock(LockName::LIVE)?;
+        }
+        Ok(())
     }
 
     /// Returns whether no other node has the file system mounted. The next to mount then replays all journals.

@@ -59,14 +59,12 @@ impl FileSystem {
                 let mut read = |addr: &u64| tx.with_inode(file, |tx| tx.block(*addr, BlockKind::QuotaChange));
                 batch.iter().map(&mut read).collect::<Attempt<Vec<_>>>()
             })?;
-            for bytes in
-                read.iter().flat_map(|block| block[HEADER_BYTES..].chunks_exact(size_of::<QuotaChange>()))
-            {
-                let change = QuotaChange::read_from_bytes(bytes).expect("the slice has the size of a record");
-                if change.change != 0 {
-                    records.insert(change.quota_id(), number);
-                }
-                number += 1;
+            for block in &read {
+                let (changes, _) =
+                    <[QuotaChange]>::ref_from_prefix(&block[HEADER_BYTES..]).expect("any bytes are records");
+                let used = changes.iter().zip(number..).filter(|(change, _)| change.change != 0);
+                records.extend(used.map(|(change, number)| (change.quota_id(), number)));
+                number += changes.len() as u32;
             }
         }
         self.core()?.quotas.load_changes(blocks, records);

@@ -1,13 +1,22 @@
 """Races other nodes for the same names: names.py move|order DIRECTORY SUCCESSES."""
 import errno, os, random, sys
 
+def move_directory(source, target):
+    """ESTALE means that another node has moved the directory: see `moved_directory_is_stale`."""
+    try:
+        os.rename(source, target)
+    except OSError as error:
+        if error.errno != errno.ESTALE:
+            raise
+        os.stat(source)
+
 def move():
     """Moves a random directory into another. Some attempts would make a directory its own ancestor."""
     paths = [path for path, _, _ in os.walk(".")]
     source, target = random.choice(paths), random.choice(paths)
     if source == "." or os.path.dirname(source) == target:
         return False
-    os.rename(source, os.path.join(target, os.path.basename(source)))
+    move_directory(source, os.path.join(target, os.path.basename(source)))
     return True
 
 def order():
@@ -19,8 +28,8 @@ def order():
         lambda: os.unlink(link),
         lambda: os.rename(link, f"{child}/link"),
         lambda: os.unlink(f"{child}/link"),
-        lambda: os.rename(child, f"../{child}"),
-        lambda: os.rename(f"../{child}", child),
+        lambda: move_directory(child, f"../{child}"),
+        lambda: move_directory(f"../{child}", child),
         lambda: os.chmod(file, random.choice([0o600, 0o644])),
         lambda: [entry.stat() for entry in os.scandir(".")],
     ])()

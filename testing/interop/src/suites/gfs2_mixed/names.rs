@@ -3,6 +3,7 @@
 use anyhow::ensure;
 
 use super::cluster::Cluster;
+use super::coherence::both_ways;
 
 /// Runs names.py on all nodes, until each has had `successes` operations succeed.
 fn race(cluster: &Cluster, action: &str, directory: &str, successes: usize) -> anyhow::Result<()> {
@@ -42,4 +43,21 @@ pub fn lock_order(cluster: &mut Cluster) -> anyhow::Result<()> {
     )?;
     race(cluster, "order", "$top/tree/parent", 400)?;
     agreed(cluster, "find $top/tree -printf '%p %i %n %m\\n' | sort").map(drop)
+}
+
+/// Linux fails rename(2) of a directory with ESTALE if it still has a dentry for it in the parent from which
+/// another node has moved it: `d_splice_alias` needs the mutex that the rename holds. A lookup
+/// moves the dentry. Both implementations must behave alike.
+pub fn moved_directory_is_stale(cluster: &mut Cluster) -> anyhow::Result<()> {
+    cluster.format_and_mount()?;
+    for (one, other) in both_ways(cluster) {
+        one.run("mkdir -p $top/a/moved $top/b")?;
+        other.run("mv $top/a/moved $top/b/moved")?;
+        one.refused(
+            "cd $top; python3 -c 'import os; os.rename(\"b/moved\", \"again\")'",
+            "Stale file handle",
+        )?;
+        one.run("cd $top; ls -d b/moved; mv b/moved again; rmdir a b again")?;
+    }
+    Ok(())
 }

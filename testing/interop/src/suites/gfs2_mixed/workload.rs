@@ -67,7 +67,8 @@ pub struct Workload {
 impl Workload {
     /// Creates the files, and starts two threads on each node. `kinds` is the argument of `work --kinds`.
     pub fn start(nodes: &[Arc<Node>], kinds: &str) -> anyhow::Result<Self> {
-        Self::with_options(nodes, format!("--kinds {kinds}"), ["", LOCKSTEP_PACE])
+        let pace: &str = if kinds.contains("locks") { LOCKSTEP_PACE } else { "" };
+        Self::with_options(nodes, format!("--kinds {kinds}"), ["", pace])
     }
 
     /// Starts workers that a development build of Lockstep can keep up with inside User Mode Linux.

@@ -1,7 +1,10 @@
 //! The transitions that acquire a glock: for an operation, for recovery, for a deletion, and for a freeze.
 
+use std::time::Duration;
+
 use threads::Instant;
 
+use super::tenure::Tenure;
 use super::{Glock, GlockTable};
 use crate::glock::name::{LockKind, LockMode, LockName};
 
@@ -50,18 +53,23 @@ impl GlockTable {
         glock.mode
     }
 
-    /// Records the mode that the lock manager `granted`, and adds a holder if that is at least `wanted`.
+    /// Records the mode that the lock manager `granted`, and adds a holder if that is at least `wanted`. The longer
+    /// the thread has `waited`, the longer this node may keep the glock.
     pub(in crate::glock) fn finish_promote(
         &mut self,
         name: LockName,
         wanted: LockMode,
         granted: Option<LockMode>,
         now: Instant,
+        waited: Duration,
     ) {
         let is_requested: bool = name.kind == LockKind::Inode && self.demote_requests.contains_key(&name);
         let glock: &mut Glock = self.changing(name);
         (glock.mode, glock.is_changing) = (granted, false);
-        (glock.granted_at, glock.checked_at) = (Some(now), is_requested.then_some(now));
+        glock.tenure = Tenure::new(now, waited);
+        if is_requested {
+            glock.tenure.note_request(now);
+        }
         if granted >= Some(wanted) {
             glock.holders += 1;
         } else if granted.is_none() {
@@ -90,7 +98,7 @@ impl GlockTable {
     /// the mode is not exclusive, ends the reservation and returns false.
     pub(in crate::glock) fn finish_reserve(&mut self, name: LockName, granted: Option<LockMode>) -> bool {
         let glock: &mut Glock = self.changing(name);
-        (glock.mode, glock.granted_at, glock.checked_at) = (granted, None, None);
+        (glock.mode, glock.tenure) = (granted, Tenure::default());
         let is_reserved: bool = granted == Some(LockMode::Exclusive);
         if !is_reserved {
             glock.is_changing = false;

@@ -1,11 +1,10 @@
 //! The transitions that give up a glock: other nodes' requests, and the decision when to grant them.
 
-use std::cell::Cell;
 use std::time::Duration;
 
 use threads::Instant;
 
-use super::{Glock, GlockTable, IDLE_INODES_MAX, PageCacheState, USE_INTERVAL};
+use super::{Glock, GlockTable, IDLE_INODES_MAX, PageCacheState};
 use crate::glock::name::{LockKind, LockMode, LockName};
 
 /// A glock demotion or release that has been decided on and is yet to be carried out. The glock is marked as
@@ -40,8 +39,8 @@ impl GlockTable {
         let Some(glock) = self.glocks.get_mut(&name) else { return false };
         let wanted: &mut LockMode = self.demote_requests.entry(name).or_insert(mode);
         *wanted = mode.max(*wanted);
-        if name.kind == LockKind::Inode && glock.checked_at.is_none() {
-            (glock.checked_at, glock.is_used) = (Some(now), Cell::new(false));
+        if name.kind == LockKind::Inode {
+            glock.tenure.note_request(now);
         }
         glock.is_delete_requested |= name.kind == LockKind::Iopen;
         name.kind == LockKind::Iopen && glock.is_in_use()
@@ -69,8 +68,8 @@ impl GlockTable {
             if glock.awaits_resends {
                 return true;
             }
-            if glock.poll_hold_time(now) {
-                plan.retry_after = Some(USE_INTERVAL);
+            if let Some(delay) = glock.tenure.poll(now) {
+                plan.retry_after = Some(plan.retry_after.map_or(delay, |other| other.min(delay)));
                 return true;
             }
             // If the other node only wants to read, this node can keep a shared lock.
