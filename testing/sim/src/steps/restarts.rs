@@ -6,6 +6,7 @@ use drbd_api::admin::ReplicationProtocol;
 use drbd_api::status::ResourceStatus;
 use drbd_engine::event::AdminCommand;
 use drbd_format::meta::MetaFlags;
+use drbd_format::names::ConnectionState as C;
 use drbd_format::wire::PROTOCOL_MAX;
 use drbd_node::restart::{self, Policy, RECOVERY_MAX};
 
@@ -114,6 +115,7 @@ impl World {
     fn advance(&mut self, node: usize, stage: Stage) -> Stage {
         let policy: Policy = self.policy();
         let status: Option<ResourceStatus> = self.status_of(node);
+        let is_connected = |node: usize| self.nodes[node].connection() >= C::Connected;
         match stage {
             Stage::Doomed => self.end_worker(node),
             Stage::Outdated if status.as_ref().is_some_and(|status| policy.obstacle(status).is_none()) => {
@@ -122,6 +124,8 @@ impl World {
             }
             Stage::Outdated | Stage::Serving => Stage::Serving,
             Stage::Leaving if !self.work.applications[node].pending.is_empty() => stage,
+            // A node that is being demoted when it loses its peer applies the fencing policy at once, by design.
+            Stage::Leaving if is_connected(node) && !is_connected(1 - node) => stage,
             Stage::Leaving => match status.and_then(|status| policy.next_before_exit(&status)) {
                 Some(command) => {
                     self.run_command(node, command);
