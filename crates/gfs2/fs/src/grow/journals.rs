@@ -109,7 +109,11 @@ impl FileSystem {
         let master = self.core()?.system_inodes.master;
         for name in PER_NODE_FILES {
             match self.unlink(master, temporary_name(name).as_bytes(), false) {
-                Ok((left, _)) => drop(self.delete_unlinked(left)?),
+                Ok((left, _)) => {
+                    if !self.delete_unlinked(left)? {
+                        self.add_unlinked(left);
+                    }
+                }
                 Err(Error::Refused(Errno::NOENT)) => {}
                 Err(why) => return Err(why),
             }

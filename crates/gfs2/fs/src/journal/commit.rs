@@ -194,7 +194,11 @@ impl FileSystem {
         };
         drop(core);
         if wants_commit {
-            self.write_transaction(&mut self.journal_writer.lock(), FLUSH_NORMAL)?;
+            let mut guard: FlushGuard<'_> = self.journal_writer.lock();
+            // A freeze may have committed the transaction and closed the journal meanwhile.
+            if self.core()?.log().is_some_and(Log::is_dirty) {
+                self.write_transaction(&mut guard, FLUSH_NORMAL)?;
+            }
         }
         if wants_checkpoint { self.flush_and_checkpoint() } else { Ok(()) }
     }

@@ -193,6 +193,8 @@ impl Journal {
             }
             Ok(())
         })?;
+        // A daemon may have died before it flushed its last commit, which must not be lost once it is half replayed.
+        device.flush().map_err(|source| self.io_error(source))?;
         // The journal's node may have grown the file system.
         let device_blocks: u64 =
             device.measure().map_err(|source| self.io_error(source))? >> self.size.shift();

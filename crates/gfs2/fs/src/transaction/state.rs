@@ -149,8 +149,9 @@ impl Core {
     /// Returns whether the running transaction has grown large enough, in the journal or the redo log, to be
     /// committed.
     pub fn wants_commit(&self) -> bool {
-        self.log.as_ref().is_some_and(|log| log.wants_commit(&self.geometry))
-            || self.redo.as_ref().is_some_and(RedoLog::is_half_full)
+        // The redo log's size is that of the last transaction until the next one has a record.
+        let fills_redo: bool = self.redo.as_ref().is_some_and(RedoLog::is_half_full);
+        self.log.as_ref().is_some_and(|log| log.wants_commit(&self.geometry) || fills_redo && log.is_dirty())
     }
 
     /// Returns whether a commit or a checkpoint is due.

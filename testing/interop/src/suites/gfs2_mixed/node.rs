@@ -57,7 +57,7 @@ for file in status lock_module/jid lock_module/block lock_module/recover_status;
 done
 echo w >/proc/sysrq-trigger"#;
 
-const LOCKSTEP_STATE: &str = r#"for what in status 'ls -n' "plocks $name" "lockdump $name" dump; do
+const LOCKSTEP_STATE: &str = r#"for what in status ls "plocks $name" "lockdebug $name" dump; do
     echo "== dlm_tool $what"; timeout 5 lockstep dlm_tool $what
 done
 echo '== lockstep status'; timeout 5 lockstep status

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use cluster_api::dlm::Mode;
 use gfs2_fs::{
-    CacheInvalidator, Error, FileSystem, FileType, HandoverKey, HandoverStore, Inheritance, JoinError,
+    CacheInvalidator, Error, FileSystem, FileType, Flags, HandoverKey, HandoverStore, Inheritance, JoinError,
     LockDlm, Options, RedoLog,
 };
 use rustix::io::Errno;
@@ -207,4 +207,29 @@ fn a_node_that_lost_its_locks_cannot_resume() {
     first.manager.fail_nodes(&[1]);
     let resumed = LockDlm::resume(Box::new(first.manager.connect(1)), TOKEN, first.store);
     assert!(matches!(resumed, Err(JoinError::Refused(why)) if why.contains("evicted")));
+}
+
+#[test]
+fn a_full_redo_log_causes_only_one_commit() {
+    let mount = Supervised::mount(false);
+    let (fs, file) =
+        (&mount.node.fs, mount.node.make(mount.node.root, "file", FileType::Regular).unwrap().ino);
+    fs.set_flags(file, Flags::JDATA, Flags::JDATA).unwrap();
+    for fill in 1..=40 {
+        fs.write(file, 0, &vec![fill; 256 << 10]).unwrap();
+        mount.disk.take_events();
+        fs.tick(false).unwrap();
+        assert!(mount.disk.take_events().is_empty(), "write {fill}");
+    }
+}
+
+#[test]
+fn a_replay_begins_with_a_flush() {
+    let mut mount = Supervised::mount(false);
+    mount.node.make(mount.node.root, "file", FileType::Regular).unwrap();
+    mount.node.fs.sync().unwrap();
+    mount.kill();
+    mount.disk.take_events();
+    mount.resume();
+    assert!(matches!(mount.disk.take_events()[..2], [Event::Flush, Event::Write { .. }]));
 }
