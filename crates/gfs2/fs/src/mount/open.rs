@@ -65,9 +65,8 @@ impl FileSystem {
         if !options.spectator {
             fs.start_journal(own, &head)?;
         }
-        fs.apply_redo_records(&records)?;
-        fs.load_statfs(&files, own)?;
-        fs.start_redo(redo.filter(|_| !options.spectator), &records)?;
+        fs.apply_redo_records(&records, &files, own)?;
+        fs.start_redo(redo.filter(|_| !options.spectator))?;
         fs.finish_open(&superblock, &files, options)?;
         fs.check_size()?;
         Ok((fs, done))
@@ -80,26 +79,26 @@ impl FileSystem {
         Ok(())
     }
 
-    pub(super) fn apply_redo_records(&self, records: &[Record]) -> Result<(), Error> {
-        let mut sequence: u64 = records.first().map_or(0, |record| record.sequence);
-        for record in records {
-            if std::mem::replace(&mut sequence, record.sequence) != record.sequence {
-                // Commit at the original transaction boundary, so that the records stay valid if this process
-                // dies too.
-                self.commit()?;
-            }
-            self.run(|tx| tx.apply_redo(&record.steps))?;
-        }
-        Ok(())
-    }
-
-    /// Commits the reapplied `records`, and starts recording new operations in `redo`.
-    pub(super) fn start_redo(&self, redo: Option<RedoLog>, records: &[Record]) -> Result<(), Error> {
-        let Some(mut redo) = redo else { return Ok(()) };
-        if let Some(last) = records.last() {
-            self.core()?.statfs.restore(last.statfs);
+    /// Reapplies and commits `records`, and loads the statfs counters that result.
+    pub(super) fn apply_redo_records(
+        &self,
+        records: &[Record],
+        files: &SystemFiles,
+        own: &NodeFiles,
+    ) -> Result<(), Error> {
+        // Commit the original transactions, so that the records stay valid if this process dies too.
+        for transaction in records.chunk_by(|one, next| one.sequence == next.sequence) {
+            transaction.iter().try_for_each(|record| self.run(|tx| tx.apply_redo(&record.steps)))?;
+            self.load_statfs(files, own)?;
+            self.core()?.statfs.restore(transaction[transaction.len() - 1].statfs);
             self.commit()?;
         }
+        if records.is_empty() { self.load_statfs(files, own) } else { Ok(()) }
+    }
+
+    /// Starts recording new operations in `redo`, whose records must be committed.
+    pub(super) fn start_redo(&self, redo: Option<RedoLog>) -> Result<(), Error> {
+        let Some(mut redo) = redo else { return Ok(()) };
         redo.clear()?;
         Ok(self.core()?.start_redo(redo)?)
     }

@@ -42,7 +42,7 @@ impl FileSystem {
     /// If the file system has withdrawn.
     pub fn record_operations(&self, redo: RedoLog) -> Result<(), Error> {
         self.commit()?;
-        self.start_redo(Some(redo), &[])
+        self.start_redo(Some(redo))
     }
 
     /// Continues a shared mount. `kernel` makes the cache invalidator, given the root's inode number. Also returns
@@ -89,10 +89,9 @@ impl FileSystem {
         if !options.spectator {
             self.start_journal(own, &head)?;
         }
-        self.apply_redo_records(&records)?;
         // Reading `statfs` without its glock is harmless: each sync rereads it.
-        self.load_statfs(&files, own)?;
-        self.start_redo(Some(redo), &records)?;
+        self.apply_redo_records(&records, &files, own)?;
+        self.start_redo(Some(redo))?;
         self.flush_and_checkpoint()?;
 
         let mut core: MutexGuard<'_, Core> = self.core()?;
