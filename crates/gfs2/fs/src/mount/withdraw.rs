@@ -39,7 +39,9 @@ impl FileSystem {
         let deadline: Instant = Instant::now() + REPLAY_TIMEOUT;
         let is_replayed = |head: LogHeader| head.flags.get() & UNMOUNT != 0 || head.tail == head.block;
         while Instant::now() < deadline {
-            if journal.find_head(&*self.device).is_ok_and(is_replayed) || dlm.is_last_mounted()? {
+            // The other nodes wait for this node's glocks, so do not wait for a disk that has failed.
+            let Ok(head) = journal.find_head(&*self.device) else { return dlm.is_last_mounted() };
+            if is_replayed(head) || dlm.is_last_mounted()? {
                 return Ok(true);
             }
             threads::sleep(REPLAY_POLL_INTERVAL);

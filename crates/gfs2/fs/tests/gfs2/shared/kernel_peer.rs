@@ -330,6 +330,7 @@ fn a_withdrawn_node_keeps_its_glocks_while_a_mounted_peer_has_not_replayed_its_j
     node.make(node.root, "lost", FileType::Regular).unwrap();
     path.writes_left.store(0, Relaxed);
     assert!(node.fs.sync().is_err());
+    path.writes_left.store(i64::MAX, Relaxed);
 
     peer.await_bast();
     assert_eq!(peer.try_once(LockName { kind: LockKind::Journal, number: 0 }), LockResult::Granted);
