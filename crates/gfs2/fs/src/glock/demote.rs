@@ -21,8 +21,7 @@ impl FileSystem {
         self.spawn("gfs2-bast", move |fs| {
             while let Some((name, mode)) = for_basts.next_bast() {
                 if name == LockName::LIVE {
-                    // A kernel node has withdrawn, and asks the others to replay its journal.
-                    fs.spawn("gfs2-recovery", Self::recover_in_background);
+                    fs.spawn("gfs2-recovery", Self::recover_withdrawn_node);
                 } else {
                     fs.request_demote(name, mode);
                 }

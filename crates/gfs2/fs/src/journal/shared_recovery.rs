@@ -118,6 +118,14 @@ impl FileSystem {
         Ok(())
     }
 
+    /// Replays the journal of a node that has withdrawn.
+    pub(crate) fn recover_withdrawn_node(self: &Arc<Self>) -> Result<(), Error> {
+        // A node that is still waiting to mount would keep the journal locked, and never report it as recovered.
+        let recovered: Result<(), Errno> = self.cluster.dlm().map_or(Ok(()), LockDlm::wait_for_recovery);
+        recovered.map_err(|errno| self.lock_module_failed(errno))?;
+        self.recover_in_background()
+    }
+
     /// Locks this node's journal until unmount, and replays it if its previous user failed.
     pub(crate) fn take_own_journal(&self, dlm: &LockDlm, files: &SystemFiles) -> Result<(), OpenError> {
         let own: &NodeFiles = files.node(dlm.journal_id())?;

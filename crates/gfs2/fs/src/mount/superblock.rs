@@ -4,6 +4,7 @@ use block::Device;
 use gfs2_format::{Malformed, SUPERBLOCK_OFFSET, Superblock};
 
 use super::error::OpenError;
+use crate::error::Error;
 
 /// Reads the lock table name (`CLUSTER:NAME`) from the superblock. Returns `None` if the lock protocol is
 /// `lock_nolock`.
@@ -27,7 +28,9 @@ pub fn check_sector_size(device: &dyn Device, sector_bytes: u64) -> Result<(), O
 
 pub(super) fn read_superblock(device: &dyn Device) -> Result<Superblock, OpenError> {
     let mut bytes = vec![0; 4096];
-    let read = device.read_at(&mut bytes, SUPERBLOCK_OFFSET);
-    read.map_err(|_| OpenError::NotGfs2(Malformed::new("superblock", "place", "beyond the end", "64 KiB")))?;
+    if device.size_bytes() < SUPERBLOCK_OFFSET + bytes.len() as u64 {
+        return Err(OpenError::NotGfs2(Malformed::new("superblock", "place", "beyond the end", "64 KiB")));
+    }
+    device.read_at(&mut bytes, SUPERBLOCK_OFFSET).map_err(Error::from)?;
     Superblock::read(&bytes).map_err(OpenError::NotGfs2)
 }
