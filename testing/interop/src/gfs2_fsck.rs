@@ -38,13 +38,15 @@ pub const UNLINKED: &[&str] = &[
 /// Fragments of the lines about a `statfs` file that lacks the nodes' latest changes.
 pub const STATFS: &[&str] = &["statfs", "blocks: ", "free: ", "dinodes: "];
 
-/// What fsck.gfs2 prints about an inode that the kernel allocated but had not written. `gfs2_create_inode`
-/// uses two transactions, and another node's request for the resource group often flushes the log between
-/// them.
+/// What fsck.gfs2 prints about an inode that the kernel allocated, but had not written or not linked.
+/// `gfs2_create_inode` uses three transactions, and another node's request for the resource group often flushes the
+/// log between them.
 pub const UNWRITTEN: &[&str] = &[
     "Found invalid inode at block",
     "was 'inode', should be free.",
     "The bitmap inconsistency was ignored.",
+    "Found unlinked inode at",
+    "Unlinked inode left unlinked",
 ];
 
 /// Checks the image `disk`. Fails on any complaint that contains none of the fragments in `allowed`.
