@@ -99,6 +99,7 @@ impl Transaction<'_> {
             let (_, content) = self.modify_dinode(ino)?;
             content[offset as usize..end as usize].copy_from_slice(payload);
         } else {
+            self.zero_tail(ino, offset)?;
             self.unstuff(ino)?;
             self.allocate_range(ino, offset..end, Some(payload), dinode.flags().contains(Flags::JDATA))?;
         }
@@ -198,6 +199,7 @@ impl Transaction<'_> {
         if new > SIZE_MAX {
             return Err(Abort::Refused(Errno::FBIG));
         }
+        self.zero_tail(ino, new)?;
         if new > self.core.geometry.stuffed_bytes_max as u64 {
             self.unstuff(ino)?;
         }
@@ -227,6 +229,17 @@ impl Transaction<'_> {
             content.fill(0);
         }
         Ok(())
+    }
+
+    /// Zeroes the last block from the end of the file up to the offset `until`, before the file is extended over that
+    /// gap. An append that a crash has undone may have left its data there.
+    fn zero_tail(&mut self, ino: u64, until: u64) -> Attempt<()> {
+        let dinode: Dinode = self.regular_dinode(ino)?;
+        let size: u64 = dinode.size.get();
+        if dinode.is_stuffed() || until <= size {
+            return Ok(());
+        }
+        self.zero_partial_block(ino, size..until.min(size.next_multiple_of(self.block_bytes())))
     }
 
     /// Zeroes a byte range that lies within one block, unless that block is a hole.
@@ -260,6 +273,9 @@ impl Transaction<'_> {
             return Err(Abort::Refused(Errno::FBIG));
         }
         let end = range.end.min(range.start.saturating_add(PREALLOCATE_BLOCKS_MAX * self.block_bytes()));
+        if !keeps_size {
+            self.zero_tail(ino, end)?;
+        }
         if !dinode.is_stuffed() || range.end > self.core.geometry.stuffed_bytes_max as u64 {
             self.unstuff(ino)?;
             self.allocate_range(ino, range.start..end, None, dinode.flags().contains(Flags::JDATA))?;

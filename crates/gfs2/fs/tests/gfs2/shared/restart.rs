@@ -233,3 +233,22 @@ fn a_replay_begins_with_a_flush() {
     mount.resume();
     assert!(matches!(mount.disk.take_events()[..2], [Event::Flush, Event::Write { .. }]));
 }
+
+#[test]
+fn a_lost_append_does_not_return_when_the_file_is_extended() {
+    let mount = Supervised::mount(false);
+    let file = mount.node.make(mount.node.root, "file", FileType::Regular).unwrap().ino;
+    mount.node.fs.write(file, 0, &[1; 5000]).unwrap();
+    mount.node.fs.sync().unwrap();
+    mount.node.fs.append(file, &[2; 100]).unwrap();
+    let extensions: [fn(&FileSystem, u64) -> Result<(), Error>; 3] = [
+        |fs, file| fs.resize(file, 6000).map(drop),
+        |fs, file| fs.write(file, 5999, &[0]),
+        |fs, file| fs.allocate(file, 0..6000, false),
+    ];
+    for extend in extensions {
+        let survivor = Node::mount(&LockManager::new(false), &mount.disk.fork(), 1);
+        extend(&survivor.fs, file).unwrap();
+        assert!(survivor.content(file)[5000..] == [0; 1000]);
+    }
+}
