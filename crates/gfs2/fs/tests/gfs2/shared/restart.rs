@@ -241,14 +241,14 @@ fn a_lost_append_does_not_return_when_the_file_is_extended() {
     mount.node.fs.write(file, 0, &[1; 5000]).unwrap();
     mount.node.fs.sync().unwrap();
     mount.node.fs.append(file, &[2; 100]).unwrap();
-    let extensions: [fn(&FileSystem, u64) -> Result<(), Error>; 3] = [
-        |fs, file| fs.resize(file, 6000).map(drop),
-        |fs, file| fs.write(file, 5999, &[0]),
-        |fs, file| fs.allocate(file, 0..6000, false),
+    let extensions: [fn(&FileSystem, u64); 3] = [
+        |fs, file| _ = fs.resize(file, 6000).unwrap(),
+        |fs, file| fs.write(file, 5999, &[0]).unwrap(),
+        |fs, file| fs.allocate(file, 0..6000, false).unwrap(),
     ];
     for extend in extensions {
         let survivor = Node::mount(&LockManager::new(false), &mount.disk.fork(), 1);
-        extend(&survivor.fs, file).unwrap();
+        extend(&survivor.fs, file);
         assert!(survivor.content(file)[5000..] == [0; 1000]);
     }
 }
