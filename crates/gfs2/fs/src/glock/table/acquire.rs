@@ -66,7 +66,8 @@ impl GlockTable {
         let is_requested: bool = name.kind == LockKind::Inode && self.demote_requests.contains_key(&name);
         let glock: &mut Glock = self.changing(name);
         (glock.mode, glock.is_changing) = (granted, false);
-        glock.tenure = Tenure::new(now, waited);
+        // After a refused conversion the glock must be released, which a new tenure for each retry would prevent.
+        glock.tenure = if granted >= Some(wanted) { Tenure::new(now, waited) } else { Tenure::default() };
         if is_requested {
             glock.tenure.note_request(now);
         }
@@ -146,5 +147,23 @@ impl GlockTable {
         let Some(glock) = glock.filter(|glock| !glock.is_changing && glock.holders > 0) else { return false };
         glock.holders = 0;
         true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refused_conversion_does_not_delay_the_release() {
+        let (mut table, name, now) = (GlockTable::default(), LockName::inode(7), Instant::now());
+        for wanted in [LockMode::Shared, LockMode::Exclusive] {
+            assert_eq!(table.try_hold(name, wanted, false), Acquire::Promote);
+            table.begin_promote(name);
+            table.request_demote(name, LockMode::Exclusive, now);
+            table.finish_promote(name, wanted, Some(LockMode::Shared), now, Duration::ZERO);
+            table.release_holders(name, 1);
+        }
+        assert_eq!(table.plan_demotions(now).demotions.len(), 1);
     }
 }
