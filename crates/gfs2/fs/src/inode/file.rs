@@ -296,7 +296,8 @@ impl Transaction<'_> {
         if dinode.flags().contains(Flags::IMMUTABLE) || dinode.flags().contains(Flags::APPEND_ONLY) {
             return Err(Abort::Refused(Errno::PERM));
         }
-        let end = range.end.min(dinode.size.get().next_multiple_of(size));
+        // Preallocated blocks beyond the end of the file are freed too.
+        let end: u64 = range.end.min(SIZE_MAX);
         let (changed, content) = self.modify_dinode(ino)?;
         changed.set_mtime(now);
         changed.set_ctime(now);

@@ -235,6 +235,16 @@ fn a_replay_begins_with_a_flush() {
 }
 
 #[test]
+fn a_hole_can_be_punched_beyond_the_end_of_a_file() {
+    let node = Node::mount(&LockManager::new(false), &Disk::image("dlm-fresh"), 1);
+    let file = node.make(node.root, "file", FileType::Regular).unwrap().ino;
+    let free = node.fs.statfs().unwrap().free;
+    node.fs.allocate(file, 0..40960, true).unwrap();
+    node.fs.punch_hole(file, 4096..u64::MAX).unwrap();
+    assert_eq!(node.fs.statfs().unwrap().free, free - 1);
+}
+
+#[test]
 fn a_lost_append_does_not_return_when_the_file_is_extended() {
     let mount = Supervised::mount(false);
     let file = mount.node.make(mount.node.root, "file", FileType::Regular).unwrap().ino;
