@@ -67,8 +67,8 @@ struct LockspaceEntry {
     generation: u32,
     /// Lockspace members that failed instead of leaving cleanly.
     lost: BTreeSet<NodeId>,
-    /// A local client died while it may have been changing shared data. This node must therefore leave the
-    /// lockspace, and the other members drop the client's locks during their DLM recovery.
+    /// The lockspace must be dropped before it serves another client. Either this node has begun to leave it, or a
+    /// client died while changing shared data, and the other members drop its locks during their recovery.
     must_leave: bool,
     clients: BTreeMap<ClientId, Client>,
     /// For each lock id, the owning client and the client's own id for the lock.
@@ -220,6 +220,8 @@ impl Manager {
             self.clients.insert(client, name.clone());
             let entry =
                 self.lockspaces.entry(name.clone()).or_insert_with(|| LockspaceEntry::new(&name, self.me));
+            // The other members may be recovering without this node, and moving its resources to new masters.
+            entry.must_leave |= entry.was_started && !entry.is_started && !entry.is_wanted();
             entry.clients.insert(client, Client::default());
             return self.run_deferred(&name, out);
         }

@@ -516,6 +516,48 @@ fn a_rejoining_node_drops_its_stale_lockspace() {
     }
 }
 
+/// The others have begun to recover without a node, whose `Drop` is lost. It must not return as the master of
+/// resources that have a new one.
+#[test]
+fn a_node_that_misses_its_drop_gives_up_its_resources() {
+    for deliveries in 0..60 {
+        let mut cluster = Cluster::new(3);
+        (1..=3).for_each(|id| cluster.connect_client(id, 0));
+        cluster.settle();
+        (0..8).for_each(|name| cluster.lock(2, 2, name, Mode::Nl));
+        cluster.settle();
+        (0..8).for_each(|name| cluster.lock(3, 3, name, Mode::Ex));
+        cluster.settle();
+        cluster.disconnect_client(2, 2);
+        assert!(cluster.decide(), "all nodes stop");
+        for id in [1, 3] {
+            let start = LockspaceCommand::Start { members: vec![1, 3], new: vec![], initial_sequence: 9 };
+            let mut out = Vec::new();
+            cluster.node(id).manager.apply_change(SPACES[0], start, &mut out);
+            cluster.take(id, out);
+        }
+        for _ in 0..deliveries {
+            if !cluster.deliver(0) {
+                let mut out = Vec::new();
+                cluster.node(1).manager.retry(&mut out);
+                cluster.take(1, out);
+                let mut out = Vec::new();
+                cluster.node(3).manager.retry(&mut out);
+                cluster.take(3, out);
+            }
+        }
+        cluster.connect_client(2, 0);
+        while cluster.decide() {}
+        cluster.settle();
+        for (id, client) in [(1, 1), (2, 4)] {
+            (0..8).for_each(|name| cluster.lock(id, client, name, Mode::Pr));
+            cluster.settle();
+            let locks = &cluster.node(id).clients[&client].locks;
+            assert!(locks.values().all(|(_, mode, _)| mode.is_none()), "after {deliveries}: {locks:?}");
+        }
+    }
+}
+
 /// A node leaves the lockspace without having sent a packet, and its peer's packets arrive only afterwards.
 /// When it rejoins, it must still get locks.
 #[test]
