@@ -19,7 +19,7 @@ mod demote;
 mod freeze;
 pub(crate) mod holder;
 pub(crate) mod invalidate;
-mod iopen;
+pub(crate) mod iopen;
 mod lvb;
 pub(crate) mod name;
 mod page_cache;

@@ -10,6 +10,7 @@ use threads::{Condvar, Instant, Mutex, MutexGuard};
 
 use crate::error::Error;
 use crate::file_system::FileSystem;
+use crate::glock::iopen::IopenBusy;
 use crate::glock::name::LockMode;
 
 /// The pause between scanning two resource groups for unlinked inodes left by an earlier mount or a failed
@@ -23,6 +24,10 @@ const RETRY_DELAYS: [Duration; 3] =
 
 /// The pause between further attempts beside nodes of the first release, which do not take over a deletion.
 const LATE_RETRY_DELAY: Duration = Duration::from_secs(10);
+
+/// The pause between attempts while this node's own iopen glock is in the way. During a network fault that can last
+/// for any time.
+const LOCAL_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// How long the kernel gets to evict an inode that is only cached.
 const EVICTION_DELAY: Duration = Duration::from_millis(50);
@@ -193,7 +198,7 @@ impl FileSystem {
         let mut all: Vec<u64> = std::mem::take(&mut state.queue).into_keys().map(|(_, ino)| ino).collect();
         all.extend(state.referenced.drain());
         drop(state);
-        all.retain(|ino| !self.try_delete(*ino));
+        all.retain(|ino| self.try_delete(*ino).is_err());
         all
     }
 
@@ -221,13 +226,11 @@ impl FileSystem {
         let _deleting: MutexGuard<'_, ()> =
             self.unlinked.deleting.lock().unwrap_or_else(PoisonError::into_inner);
         let is_due: bool = self.unlinked.state().referenced.remove(&ino);
-        let late: Option<&Duration> =
-            (self.is_shared() && !self.cluster.has_kernel_peers()).then_some(&LATE_RETRY_DELAY);
-        if is_due
-            && !self.try_delete(ino)
-            && let Some(delay) = RETRY_DELAYS.get(attempts).or(late)
-        {
-            self.unlinked.examine_after(*delay, ino, attempts + 1);
+        if is_due && let Err(busy) = self.try_delete(ino) {
+            let may_have_old_peers: bool = self.is_shared() && !self.cluster.has_kernel_peers();
+            if let Some((delay, attempts)) = next_attempt(busy, attempts, may_have_old_peers) {
+                self.unlinked.examine_after(delay, ino, attempts);
+            }
         }
     }
 
@@ -247,7 +250,7 @@ impl FileSystem {
         while Instant::now() < deadline
             && let Ok(Some(found)) = self.scan_next_rgrp_for_unlinked()
         {
-            left.extend(found.into_iter().filter(|ino| !self.try_delete(*ino)));
+            left.extend(found.into_iter().filter(|ino| self.try_delete(*ino).is_err()));
         }
         loop {
             // The demote worker may have added inodes meanwhile.
@@ -260,15 +263,41 @@ impl FileSystem {
         }
     }
 
-    /// Returns false if another attempt may succeed.
-    fn try_delete(&self, ino: u64) -> bool {
-        match self.delete_unlinked(ino) {
-            Ok(is_done) => is_done,
-            Err(Error::Refused(rustix::io::Errno::ROFS)) => true,
+    /// Fails if another attempt may succeed.
+    fn try_delete(&self, ino: u64) -> Result<(), IopenBusy> {
+        match self.attempt_deletion(ino) {
+            Ok(outcome) => outcome,
+            Err(Error::Refused(rustix::io::Errno::ROFS)) => Ok(()),
             Err(why) => {
                 tracing::warn!(ino, %why, "cannot delete an unlinked inode; the next mount will free its space");
-                true
+                Ok(())
             }
         }
+    }
+}
+
+/// Returns the pause before the next attempt at a deletion and the new count of attempts, or `None` if the deletion
+/// is left to another node. `may_have_old_peers` means that nodes of the first release may have the mount too.
+fn next_attempt(busy: IopenBusy, attempts: usize, may_have_old_peers: bool) -> Option<(Duration, usize)> {
+    match busy {
+        IopenBusy::Local => Some((LOCAL_RETRY_DELAY, attempts)),
+        IopenBusy::Remote => {
+            let late: Option<Duration> = may_have_old_peers.then_some(LATE_RETRY_DELAY);
+            RETRY_DELAYS.get(attempts).copied().or(late).map(|delay| (delay, attempts + 1))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_deletion_is_given_up_only_to_a_node_that_was_notified() {
+        let count = |busy| {
+            let next = |attempts: &usize| next_attempt(busy, *attempts, false).map(|(_, attempts)| attempts);
+            std::iter::successors(Some(0), next).take(100).count()
+        };
+        assert_eq!([count(IopenBusy::Remote), count(IopenBusy::Local)], [4, 100]);
     }
 }

@@ -10,18 +10,27 @@ use crate::error::Error;
 use crate::file_system::FileSystem;
 use crate::lock_dlm::EMPTY_LVB;
 
+/// The node that keeps an iopen glock from being taken exclusively.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum IopenBusy {
+    /// An operation of this node holds the glock, or its mode is changing. No other node has been notified.
+    Local,
+    /// Another node holds the glock, and has been sent a blocking callback.
+    Remote,
+}
+
 impl FileSystem {
     /// Tries to take the iopen glock of an unlinked inode exclusively, which proves that no node has it open.
     /// After a success, call `release_iopen`.
     ///
     /// The request is never queued, because it would block the users of a later inode at that address. A node
     /// that is in its way gets a blocking callback, and tries the deletion itself once it has released the glock.
-    pub(crate) fn try_lock_iopen_exclusive(&self, ino: u64) -> Result<bool, Error> {
-        let Some(dlm) = self.cluster.dlm() else { return Ok(true) };
+    pub(crate) fn try_lock_iopen_exclusive(&self, ino: u64) -> Result<Result<(), IopenBusy>, Error> {
+        let Some(dlm) = self.cluster.dlm() else { return Ok(Ok(())) };
         let name: LockName = LockName::iopen(ino);
         let before: Option<LockMode> = match self.with_glocks(|glocks| glocks.try_hold_iopen(name))? {
-            Exclusive::Busy => return Ok(false),
-            Exclusive::Held => return Ok(true),
+            Exclusive::Busy => return Ok(Err(IopenBusy::Local)),
+            Exclusive::Held => return Ok(Ok(())),
             Exclusive::Request(before) => before,
         };
         let is_granted: bool =
@@ -35,7 +44,7 @@ impl FileSystem {
             glocks.finish_promote(name, LockMode::Exclusive, granted, Instant::now(), Duration::ZERO)
         })?;
         self.cluster.notify();
-        Ok(is_granted)
+        Ok(if is_granted { Ok(()) } else { Err(IopenBusy::Remote) })
     }
 
     /// Gives up the exclusive iopen glock after a deletion, so that any node can reuse the address.

@@ -6,6 +6,7 @@ use gfs2_format::dinode::{DINODE_BYTES, Dinode, FileType, Flags};
 use rustix::io::Errno;
 use zerocopy::big_endian::{U16, U32, U64};
 
+use super::extent::Extent;
 use crate::error::{Abort, AtBlock, Attempt};
 use crate::transaction::Transaction;
 use crate::transaction::data_write::WriteSource;
@@ -31,7 +32,7 @@ pub enum Seek {
 }
 
 /// The maximum file size: the largest value of the kernel's `loff_t`.
-const SIZE_MAX: u64 = i64::MAX as u64;
+pub(crate) const SIZE_MAX: u64 = i64::MAX as u64;
 
 /// Maximum number of blocks that fallocate allocates in one transaction (64 MiB with 4 KiB blocks).
 const PREALLOCATE_BLOCKS_MAX: u64 = 16384;
@@ -240,6 +241,24 @@ impl Transaction<'_> {
             return Ok(());
         }
         self.zero_partial_block(ino, size..until.min(size.next_multiple_of(self.block_bytes())))
+    }
+
+    /// Zeroes the first extent of `gap`, which begins at a block boundary beyond the end of the file. Returns the
+    /// offset at which to continue.
+    pub fn zero_preallocated(&mut self, ino: u64, gap: Range<u64>) -> Attempt<u64> {
+        let size: u64 = self.block_bytes();
+        let is_journaled: bool = self.regular_dinode(ino)?.flags().contains(Flags::JDATA);
+        let extent: Extent = self.map(ino, gap.start / size, (gap.end - gap.start).div_ceil(size))?;
+        let end: u64 = gap.end.min(gap.start + extent.blocks * size);
+        let Some(block) = extent.physical else { return Ok(end) };
+        // A transaction without changes would pass a freeze, and would not be ordered before the next commit.
+        self.modify_dinode(ino)?;
+        if is_journaled {
+            let end: u64 = end.min(gap.start + size);
+            return self.zero_partial_block(ino, gap.start..end).map(|()| end);
+        }
+        self.write_zeroes(block * size..block * size + (end - gap.start));
+        Ok(end)
     }
 
     /// Zeroes a byte range that lies within one block, unless that block is a hole.

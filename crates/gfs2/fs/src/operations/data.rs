@@ -8,10 +8,11 @@ use rustix::io::Errno;
 use crate::error::Error;
 use crate::file_system::FileSystem;
 use crate::glock::holder::GlockHolders;
+use crate::glock::iopen::IopenBusy;
 use crate::glock::name::LockMode;
 use crate::handover::{HandoverKey, HandoverStore};
 use crate::inode::attributes::Attributes;
-use crate::inode::file::{ReadSegment, Seek};
+use crate::inode::file::{ReadSegment, SIZE_MAX, Seek};
 use crate::inode::io_lock::IoGuard;
 use crate::mount::quiesce::Writer;
 use crate::transaction::gate::WriteGate;
@@ -113,7 +114,7 @@ impl FileSystem {
     }
 
     fn write_locked(&self, ino: u64, offset: u64, payload: &[u8]) -> Result<(), Error> {
-        self.finish_truncate(ino)?;
+        self.prepare_extension(ino, offset)?;
         self.run_with(payload, |tx| tx.plan_write(ino, offset, payload))
     }
 
@@ -174,21 +175,34 @@ impl FileSystem {
     /// EFBIG, EPERM, ENOSPC.
     pub fn resize(&self, ino: u64, size: u64) -> Result<Attributes, Error> {
         let _guard = self.lock_inode_for_write(ino)?;
-        self.finish_truncate(ino)?;
+        self.prepare_extension(ino, size)?;
         self.run(|tx| tx.resize(ino, size))?;
         self.finish_truncate(ino)?;
         self.attributes(ino)
     }
 
-    /// Frees the blocks beyond the end of a file with the `TRUNCATING` flag. Also completes a truncation that
-    /// a crash interrupted.
-    fn finish_truncate(&self, ino: u64) -> Result<(), Error> {
-        let attributes = self.attributes(ino)?;
-        if !attributes.flags.contains(Flags::TRUNCATING) {
-            return Ok(());
+    /// Zeroes the preallocated blocks between the end of a file and the offset `until`, before the file is extended
+    /// over them. A write that a crash has undone may have left its data there, and the format cannot mark blocks as
+    /// unwritten.
+    fn prepare_extension(&self, ino: u64, until: u64) -> Result<(), Error> {
+        let size: u64 = self.finish_truncate(ino)?;
+        let mut start: u64 = self.geometry.blocks(size).saturating_mul(self.geometry.block.bytes() as u64);
+        // The caller refuses an offset beyond the limit.
+        while start < until && until <= SIZE_MAX {
+            start = self.run(|tx| tx.zero_preallocated(ino, start..until))?;
         }
-        self.free_range(ino, self.geometry.blocks(attributes.size)..u64::MAX)?;
-        self.run(|tx| tx.end_truncate(ino))
+        Ok(())
+    }
+
+    /// Frees the blocks beyond the end of a file with the `TRUNCATING` flag. Also completes a truncation that
+    /// a crash interrupted. Returns the file's size.
+    fn finish_truncate(&self, ino: u64) -> Result<u64, Error> {
+        let attributes = self.attributes(ino)?;
+        if attributes.flags.contains(Flags::TRUNCATING) {
+            self.free_range(ino, self.geometry.blocks(attributes.size)..u64::MAX)?;
+            self.run(|tx| tx.end_truncate(ino))?;
+        }
+        Ok(attributes.size)
     }
 
     fn free_range(&self, ino: u64, range: Range<u64>) -> Result<(), Error> {
@@ -218,7 +232,7 @@ impl FileSystem {
     /// ENOSPC, EDQUOT, EFBIG, EPERM.
     pub fn allocate(&self, ino: u64, range: Range<u64>, keeps_size: bool) -> Result<(), Error> {
         let _guard = self.lock_inode_for_write(ino)?;
-        self.finish_truncate(ino)?;
+        self.prepare_extension(ino, if keeps_size { 0 } else { range.end })?;
         let mut start = range.start;
         while start < range.end {
             start = self.run(|tx| tx.preallocate(ino, start..range.end, keeps_size))?;
@@ -251,17 +265,21 @@ impl FileSystem {
     /// # Errors
     /// If the file system has withdrawn.
     pub fn delete_unlinked(&self, ino: u64) -> Result<bool, Error> {
+        Ok(self.attempt_deletion(ino)?.is_ok())
+    }
+
+    pub(crate) fn attempt_deletion(&self, ino: u64) -> Result<Result<(), IopenBusy>, Error> {
         let is_gone = || Ok::<bool, Error>(self.is_shared() && !self.run(|tx| tx.is_unlinked(ino))?);
         // Another node may have deleted the inode and reused its address. Do not disturb the new inode's users.
         if is_gone()? {
-            return Ok(true);
+            return Ok(Ok(()));
         }
         let guard = self.lock_inode_for_write(ino)?;
         if is_gone()? {
-            return Ok(true);
+            return Ok(Ok(()));
         }
-        if !self.try_lock_iopen_exclusive(ino)? {
-            return Ok(false);
+        if let Err(busy) = self.try_lock_iopen_exclusive(ino)? {
+            return Ok(Err(busy));
         }
         let freed: Result<bool, Error> = loop {
             match self.in_steps(|steps| self.run(|tx| tx.free_inode(ino, steps))) {
@@ -271,6 +289,6 @@ impl FileSystem {
         };
         drop(guard);
         self.release_iopen(ino)?;
-        freed
+        freed.map(|_| Ok(()))
     }
 }

@@ -249,16 +249,17 @@ fn a_lost_append_does_not_return_when_the_file_is_extended() {
     let mount = Supervised::mount(false);
     let file = mount.node.make(mount.node.root, "file", FileType::Regular).unwrap().ino;
     mount.node.fs.write(file, 0, &[1; 5000]).unwrap();
+    mount.node.fs.allocate(file, 12288..20480, true).unwrap();
     mount.node.fs.sync().unwrap();
-    mount.node.fs.append(file, &[2; 100]).unwrap();
+    mount.node.fs.append(file, &[2; 15000]).unwrap();
     let extensions: [fn(&FileSystem, u64); 3] = [
-        |fs, file| _ = fs.resize(file, 6000).unwrap(),
-        |fs, file| fs.write(file, 5999, &[0]).unwrap(),
-        |fs, file| fs.allocate(file, 0..6000, false).unwrap(),
+        |fs, file| _ = fs.resize(file, 18000).unwrap(),
+        |fs, file| fs.write(file, 17999, &[0]).unwrap(),
+        |fs, file| fs.allocate(file, 0..18000, false).unwrap(),
     ];
     for extend in extensions {
         let survivor = Node::mount(&LockManager::new(false), &mount.disk.fork(), 1);
         extend(&survivor.fs, file);
-        assert!(survivor.content(file)[5000..] == [0; 1000]);
+        assert!(survivor.content(file)[5000..] == [0; 13000]);
     }
 }
