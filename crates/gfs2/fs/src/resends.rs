@@ -4,6 +4,10 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::time::Duration;
 
+use rustc_hash::FxHashSet;
+
+use crate::handover::HandoverStore;
+
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// How often to poll for a resent request that no predecessor has begun. One that takes longer is waiting for
@@ -18,6 +22,15 @@ pub enum Delivery {
     Resent,
     /// A previous daemon has executed all or part of the request, so this daemon has inherited its inodes' glocks.
     Begun,
+}
+
+impl Delivery {
+    /// Classifies the resent request with the ID `request`. `completed` has the requests in the redo log.
+    pub fn of_resent(request: u64, completed: &FxHashSet<u64>, handover: Option<&dyn HandoverStore>) -> Self {
+        let is_begun: bool =
+            completed.contains(&request) || handover.is_some_and(|handover| handover.has_write(request));
+        if is_begun { Self::Begun } else { Self::Resent }
+    }
 }
 
 /// Counts the resent requests that are in progress. The kernel delivers them before all others.

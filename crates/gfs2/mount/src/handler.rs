@@ -251,13 +251,11 @@ impl Handler {
     }
 
     fn delivery(&self, request: &Request<'_>) -> Delivery {
-        let number: u64 = request.unique.number();
-        let is_write = || self.shared.as_ref().is_some_and(|shared| shared.handover.has_write(number));
-        match request.unique.is_resent() {
-            false => Delivery::New,
-            true if self.completed.contains(&number) || is_write() => Delivery::Begun,
-            true => Delivery::Resent,
+        if !request.unique.is_resent() {
+            return Delivery::New;
         }
+        let handover: Option<&dyn HandoverStore> = self.shared.as_ref().map(|shared| &*shared.handover as _);
+        Delivery::of_resent(request.unique.number(), &self.completed, handover)
     }
 
     /// Rebuilds the reply to a resent request that a previous worker has already executed.

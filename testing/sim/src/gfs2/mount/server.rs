@@ -40,8 +40,7 @@ impl Server {
     pub fn delivery(&self, request: u64, is_resent: bool) -> Delivery {
         match is_resent {
             false => Delivery::New,
-            true if self.completed.contains(&request) || self.handover.has_write(request) => Delivery::Begun,
-            true => Delivery::Resent,
+            true => Delivery::of_resent(request, &self.completed, Some(&*self.handover)),
         }
     }
 }
