@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
 use rustix::fs::{CWD, FlockOperation, RenameFlags, flock, renameat_with};
+use rustix::io::Errno;
 use rustix::mm::{MapFlags, MsyncFlags, ProtFlags, mmap, msync};
 use rustix::time::{ClockId, clock_gettime};
 
@@ -66,6 +67,9 @@ pub struct Work {
     /// Sync each change before logging its return, so that it survives a power cut
     #[arg(long)]
     pub stable: bool,
+    /// Repeat a rename that fails with ESTALE, which has changed nothing
+    #[arg(long)]
+    pub repeat_stale_renames: bool,
     /// Use the CPU's time stamp counter, at this frequency, as the clock
     #[arg(long, value_name = "KHZ")]
     pub counter_khz: Option<u64>,
@@ -311,6 +315,9 @@ impl<'a> Thread<'a> {
                 // A replacing rename is not atomic in the kernel: it does nothing if its two lookups find the
                 // same file.
                 let done = renameat_with(CWD, name(from), CWD, name(to), RenameFlags::NOREPLACE);
+                if done == Err(Errno::STALE) && self.work.repeat_stale_renames {
+                    return self.execute(operation);
+                }
                 return named(done.map_err(Into::into));
             }
             FileOperation::Look(number) => {

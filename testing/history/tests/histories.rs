@@ -75,6 +75,7 @@ fn a_local_file_system_is_linearizable() {
         threads: 6,
         kinds,
         stable: false,
+        repeat_stale_renames: false,
         counter_khz: None,
     };
     let events = Mutex::new(Vec::new());

@@ -4,7 +4,7 @@ use super::cluster::{Cluster, OPTIONS};
 use super::node::Implementation::{self, Kernel, Lockstep};
 use super::node::{Node, TOP};
 use super::services::{mount, shut_down, start_dlm, stop_dlm, unmount};
-use super::workload::{COHERENT, Workload};
+use super::workload::Workload;
 
 pub const LAYOUT: &[Implementation] = &[Kernel, Kernel, Kernel];
 
@@ -50,7 +50,7 @@ pub fn by_replacement(cluster: &mut Cluster) -> anyhow::Result<()> {
     };
     cluster.format_and_mount()?;
     churn(&cluster.node(1))?;
-    let workload = Workload::start(&cluster.nodes(), COHERENT)?;
+    let workload = Workload::start_strict(&cluster.nodes())?;
     there_and_back(cluster, workload, |cluster, id, implementation| {
         shut_down(&cluster.node(id))?;
         churn(&*cluster.rejoin(id, implementation)?)

@@ -25,6 +25,12 @@ const WORK_MS_MAX: u64 = 900_000;
 /// The frequency of the time stamp counter, which is the only clock that all nodes share.
 static COUNTER_KHZ: LazyLock<u64> = LazyLock::new(|| counter::khz(Duration::from_millis(200)));
 
+/// Two kernel nodes can deadlock in rename(2), which then fails with ESTALE (docs/known-issues.md). A single one
+/// could get that error only through Lockstep's fault, so it must get none.
+fn kernel_options(nodes: &[Arc<Node>]) -> &'static str {
+    if nodes.iter().filter(|node| node.is_kernel()).count() > 1 { "--repeat-stale-renames" } else { "" }
+}
+
 struct Worker {
     node: Arc<Node>,
     job: Job,
@@ -59,8 +65,8 @@ impl Worker {
 /// Workers on one set of shared files. A worker's number is its index.
 pub struct Workload {
     options: String,
-    /// The pace of the workers on kernel nodes and on Lockstep's, as options of `work`.
-    paces: [&'static str; 2],
+    /// Further options of `work` for the workers on kernel nodes, and for those on Lockstep's.
+    extras: [&'static str; 2],
     workers: Vec<Worker>,
 }
 
@@ -68,7 +74,12 @@ impl Workload {
     /// Creates the files, and starts two threads on each node. `kinds` is the argument of `work --kinds`.
     pub fn start(nodes: &[Arc<Node>], kinds: &str) -> anyhow::Result<Self> {
         let pace: &str = if kinds.contains("locks") { LOCKSTEP_PACE } else { "" };
-        Self::with_options(nodes, format!("--kinds {kinds}"), ["", pace])
+        Self::with_options(nodes, format!("--kinds {kinds}"), [kernel_options(nodes), pace])
+    }
+
+    /// Starts every coherent workload, and tolerates no error even where kernel nodes cause it.
+    pub fn start_strict(nodes: &[Arc<Node>]) -> anyhow::Result<Self> {
+        Self::with_options(nodes, format!("--kinds {COHERENT}"), ["", LOCKSTEP_PACE])
     }
 
     /// Starts workers that a development build of Lockstep can keep up with inside User Mode Linux.
@@ -79,21 +90,22 @@ impl Workload {
     /// Starts workers that sync each change. Each has one thread: a second could read a change that is not
     /// synced yet, and that a power cut may undo.
     pub fn start_stable(nodes: &[Arc<Node>]) -> anyhow::Result<Self> {
-        Self::with_options(nodes, format!("--kinds {COHERENT} --stable --threads 1"), ["", LOCKSTEP_PACE])
+        let options: String = format!("--kinds {COHERENT} --stable --threads 1");
+        Self::with_options(nodes, options, [kernel_options(nodes), LOCKSTEP_PACE])
     }
 
-    fn with_options(nodes: &[Arc<Node>], options: String, paces: [&'static str; 2]) -> anyhow::Result<Self> {
+    fn with_options(nodes: &[Arc<Node>], options: String, extras: [&'static str; 2]) -> anyhow::Result<Self> {
         nodes[0].run("$interop prepare $top/work")?;
-        let mut workload = Self { options, paces, workers: Vec::new() };
+        let mut workload = Self { options, extras, workers: Vec::new() };
         nodes.iter().try_for_each(|node| workload.join(node))?;
         Ok(workload)
     }
 
     /// Starts another worker, on `node`.
     pub fn join(&mut self, node: &Arc<Node>) -> anyhow::Result<()> {
-        let pace = self.paces[usize::from(!node.is_kernel())];
+        let extra = self.extras[usize::from(!node.is_kernel())];
         let script = format!(
-            "exec $interop work $top/work --worker {} --ms {WORK_MS_MAX} --until $job.stop --counter-khz {} {} {pace}",
+            "exec $interop work $top/work --worker {} --ms {WORK_MS_MAX} --until $job.stop --counter-khz {} {} {extra}",
             self.workers.len(),
             *COUNTER_KHZ,
             self.options
