@@ -1,5 +1,6 @@
 //! dlm.conf(5): the options of `dlm_controld`, and its fence devices.
 
+mod arguments;
 mod devices;
 mod options;
 
@@ -9,8 +10,9 @@ use std::time::Duration;
 
 use conf::{Files, ReadError, Sources, nearest};
 
+pub use arguments::{DlmArguments, dlm_controld_command_line};
 pub use devices::{DlmFenceAgent, DlmFencing};
-pub use options::{DLM_OPTIONS, DlmOption, DlmValue};
+use options::{DLM_OPTIONS, DlmOption};
 
 /// The path of `dlm_controld`'s configuration file, which is optional.
 pub const DLM_CONF: &str = "/etc/dlm/dlm.conf";
@@ -28,6 +30,13 @@ pub enum DlmConfError {
     Setting(String),
 }
 
+/// The error that `protocol=detect` results in SCTP.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "corosync.conf sets totem.rrp_mode, so protocol=detect selects SCTP, which is unsupported; set protocol=tcp in /etc/dlm/dlm.conf on all nodes"
+)]
+pub struct SctpDetected;
+
 /// The settings from dlm.conf and the command line. The fields have the options' names.
 #[derive(Clone, Debug)]
 pub struct DlmSettings {
@@ -35,7 +44,7 @@ pub struct DlmSettings {
     pub foreground: bool,
     pub debug_logfile: bool,
     pub plock_debug: bool,
-    /// `protocol` is `tcp`. With `detect`, `dlm_controld` uses SCTP if Corosync has several links.
+    /// `protocol` is `tcp`. With `detect`, Corosync's `rrp_mode` decides.
     pub is_tcp_forced: bool,
     pub port: u16,
     pub post_join_delay: Duration,
@@ -92,6 +101,19 @@ impl DlmSettings {
         settings.foreground |=
             settings.daemon_debug && overrides.iter().any(|(name, _)| *name == "daemon_debug");
         Ok(settings)
+    }
+
+    /// Checks the transport that results from Corosync's `totem.rrp_mode`. As in the original, the number of links
+    /// has no influence.
+    ///
+    /// # Errors
+    /// If nodes with the kernel's DLM would use SCTP.
+    pub fn check_transport(&self, rrp_mode: Option<&str>) -> Result<(), SctpDetected> {
+        if self.is_tcp_forced || rrp_mode.is_none_or(|mode| mode == "none") {
+            Ok(())
+        } else {
+            Err(SctpDetected)
+        }
     }
 
     /// An error names the line without showing it, because a fence device's can have a password.

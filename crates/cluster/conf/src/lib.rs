@@ -27,8 +27,8 @@ pub use address::IpVersion;
 pub use cman_keys::CMAN_KEYS;
 pub use corosync_keys::{COROSYNC_KEYS, Review, review};
 pub use dlm::{
-    DLM_CONF, DLM_OPTIONS, DLM_PORT, DlmConfError, DlmFenceAgent, DlmFencing, DlmOption, DlmSettings,
-    DlmValue,
+    DLM_CONF, DLM_PORT, DlmArguments, DlmConfError, DlmFenceAgent, DlmFencing, DlmSettings, SctpDetected,
+    dlm_controld_command_line,
 };
 pub use fencing::{FenceDevice, Methods};
 pub use section::{Section, parse};

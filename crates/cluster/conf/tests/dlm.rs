@@ -1,6 +1,6 @@
 //! dlm.conf.
 
-use cluster_conf::DlmSettings;
+use cluster_conf::{DlmArguments, DlmSettings};
 
 fn read(text: &str, overrides: &[(&str, &str)]) -> Result<DlmSettings, String> {
     let file = tempfile::NamedTempFile::new().unwrap();
@@ -78,4 +78,20 @@ fn daemon_debug_keeps_the_daemon_in_the_foreground_only_from_the_command_line() 
     let in_file = read("daemon_debug=1\n", &[]).unwrap();
     assert_eq!((in_file.daemon_debug, in_file.foreground), (true, false));
     assert!(read("", &[("daemon_debug", "1")]).unwrap().foreground);
+}
+
+#[test]
+fn flags_are_bundled_or_followed_by_a_value() {
+    let words = "-DP -K 0 --foreground 1 -q0 -s 0".split(' ').map(Into::into).collect();
+    assert_eq!(
+        DlmArguments::parse(words).unwrap().overrides(),
+        [
+            ("daemon_debug", "1"),
+            ("foreground", "1"),
+            ("plock_debug", "1"),
+            ("log_debug", "0"),
+            ("enable_startup_fencing", "0"),
+            ("enable_quorum_fencing", "0")
+        ]
+    );
 }

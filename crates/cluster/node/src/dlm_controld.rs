@@ -10,9 +10,8 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use clap::{Arg, ArgMatches, Command};
 use cluster_api::dlm::admin::{Reply, Request};
-use cluster_conf::{DLM_CONF, DLM_OPTIONS, DlmConfError, DlmOption, DlmSettings, DlmValue};
+use cluster_conf::{DLM_CONF, DlmArguments, DlmConfError, DlmSettings};
 use conf::FileSystem;
 use control::{Server, readiness};
 use tracing::level_filters::LevelFilter;
@@ -27,58 +26,19 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// What the daemon writes to the process that started it, in place of an error message.
 const READY: &str = "\0";
 
-/// The clap definition of `dlm_controld`, from the table of its options.
-pub fn command_line() -> Command {
-    let argument = |option: &DlmOption| {
-        let argument: Arg =
-            Arg::new(option.name()).long(option.name()).short(option.letter()).help(option.description());
-        match option.value() {
-            DlmValue::Flag => {
-                argument.value_name("0|1").num_args(0..=1).require_equals(true).default_missing_value("1")
-            }
-            DlmValue::Switch => argument.value_name("0|1"),
-            DlmValue::Number => argument.value_name("NUMBER"),
-            DlmValue::Protocol => argument.value_name("PROTOCOL"),
-        }
-    };
-    Command::new("dlm_controld")
-        .about("Run the lock manager on Corosync, in one cluster with nodes that use the kernel's DLM")
-        .after_help(
-            "Each option can also be set in /etc/dlm/dlm.conf, as NAME=VALUE. The command line has precedence. \
-             SIGTERM ends the daemon, unless a lockspace is in use.",
-        )
-        .version(env!("CARGO_PKG_VERSION"))
-        .args_override_self(true)
-        .args(DLM_OPTIONS.iter().map(argument))
-}
-
-/// Turns `-K 1` into `-K=1`. A flag's value needs the equals sign in clap, or `-DKP` would be `-D` with the value `KP`.
-fn attach_flag_values(args: Vec<OsString>) -> Vec<OsString> {
-    let is_flag = |word: &OsString| {
-        DLM_OPTIONS.iter().filter(|option| option.value() == DlmValue::Flag).any(|option| {
-            *word == *format!("--{}", option.name())
-                || option.letter().is_some_and(|letter| *word == *format!("-{letter}"))
-        })
-    };
-    let mut words: Vec<OsString> = Vec::new();
-    for word in args {
-        match words.last_mut() {
-            Some(last) if is_flag(last) && (word == "0" || word == "1") => last.extend(["=".into(), word]),
-            _ => words.push(word),
-        }
-    }
-    words
-}
-
 /// Runs `dlm_controld` with the arguments that follow the command name.
 pub fn dlm_controld(args: Vec<OsString>) -> ExitCode {
-    let matches: ArgMatches = cli::matches(command_line(), attach_flag_values(args), 1);
-    let given =
-        |option: &DlmOption| Some((option.name(), matches.get_one::<String>(option.name())?.as_str()));
-    let overrides: Vec<(&str, &str)> = DLM_OPTIONS.iter().filter_map(given).collect();
+    let arguments: DlmArguments = match DlmArguments::parse(args) {
+        Ok(arguments) => arguments,
+        Err(error) => {
+            // The reader may have closed the pipe.
+            let _ = error.print();
+            return ExitCode::from(u8::from(error.use_stderr()));
+        }
+    };
     let mut starter: Option<PipeWriter> = None;
     let settings: Result<DlmSettings, DlmConfError> =
-        DlmSettings::read(&FileSystem, Path::new(DLM_CONF), &overrides);
+        DlmSettings::read(&FileSystem, Path::new(DLM_CONF), &arguments.overrides());
     let result: Result<(), DaemonError> = settings.map_err(DaemonError::from).and_then(|settings| {
         if !settings.foreground {
             starter = Some(daemonize()?);
@@ -182,29 +142,5 @@ fn serve(
         Err(DaemonError::LockManager("the connection to Corosync was lost".to_owned()))
     } else {
         Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn flags_are_bundled_or_followed_by_a_value() {
-        let args =
-            attach_flag_values("-DP -K 0 --foreground 1 -q0 -s 0".split(' ').map(OsString::from).collect());
-        let matches = command_line().no_binary_name(true).try_get_matches_from(args).unwrap();
-        let names = [
-            "daemon_debug",
-            "plock_debug",
-            "log_debug",
-            "foreground",
-            "enable_quorum_fencing",
-            "enable_startup_fencing",
-        ];
-        assert_eq!(
-            names.map(|name| matches.get_one::<String>(name).unwrap()),
-            ["1", "1", "0", "1", "0", "0"]
-        );
     }
 }

@@ -38,7 +38,8 @@ mod wire;
 mod witness;
 mod witness_disk;
 
+pub use cluster_conf::dlm_controld_command_line;
 pub use command::{cluster, command_line, witness, witness_command_line};
 pub use dlm::DlmService;
-pub use dlm_controld::{command_line as dlm_controld_command_line, dlm_controld};
+pub use dlm_controld::dlm_controld;
 pub use dlm_stonith::{command_line as dlm_stonith_command_line, dlm_stonith};

@@ -54,7 +54,7 @@ pub const DLM_OPTIONS: &[DlmOption] = {
         row("plock_debug", Some('P'), Flag, Implemented("Log every group message, also those for POSIX locks", |s, v| s.plock_debug = v != 0)),
         row("log_debug", Some('K'), Flag, Effect::None("it is for the kernel's DLM, which is not used")),
         row("timewarn", None, Number, Effect::None("it is for the kernel's DLM, which is not used")),
-        row("protocol", Some('r'), Protocol, Implemented("The DLM's transport: tcp, or detect (default), which is refused if Corosync has several links. SCTP is unsupported", |s, v| s.is_tcp_forced = v != 0)),
+        row("protocol", Some('r'), Protocol, Implemented("The DLM's transport: tcp, or detect (default), which is refused if Corosync has an rrp_mode other than none. SCTP is unsupported", |s, v| s.is_tcp_forced = v != 0)),
         row("port", Some('R'), Number, Implemented("The DLM's TCP port (default 21064)", |s, v| s.port = v as u16)),
         row("bind_all", None, Number, Only(0, "the DLM listens only on the address of Corosync's first link")),
         row("mark", None, Number, Only(0, "the DLM's sockets are not marked")),

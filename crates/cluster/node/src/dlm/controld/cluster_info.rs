@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use cluster_conf::{DlmSettings, TOKEN_MS};
+use cluster_conf::{DlmSettings, SctpDetected, TOKEN_MS};
 use cluster_engine::dlm::controld::Options;
 use cluster_format::NodeId;
 use cluster_format::controld::MEMBERS_MAX;
@@ -20,10 +20,8 @@ pub enum ClusterInfoError {
     NoName,
     #[error("Corosync has no IP address for this node")]
     NoAddress,
-    #[error(
-        "Corosync has several links, so protocol=detect selects SCTP, which is unsupported; set protocol=tcp in /etc/dlm/dlm.conf on all nodes"
-    )]
-    Sctp,
+    #[error(transparent)]
+    Sctp(#[from] SctpDetected),
 }
 
 /// The cluster's configuration, combined with that of dlm.conf.
@@ -43,9 +41,7 @@ impl ClusterInfo {
         let cmap: Cmap = patiently(Cmap::connect)?;
         let (number, text) =
             (|key: &str| patiently(|| cmap.number(key)), |key: &str| patiently(|| cmap.text(key)));
-        if !settings.is_tcp_forced && text("totem.rrp_mode")?.is_some_and(|mode| mode != "none") {
-            return Err(ClusterInfoError::Sctp);
-        }
+        settings.check_transport(text("totem.rrp_mode")?.as_deref())?;
         let ids =
             (0..MEMBERS_MAX).map_while(|index| number(&format!("nodelist.node.{index}.nodeid")).transpose());
         let nodes: Vec<NodeId> = ids.collect::<Result<_, _>>()?;
