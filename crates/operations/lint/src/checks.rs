@@ -1,9 +1,11 @@
 //! The rules. Each stays silent, or says no more than a note, where a missing file could make it wrong.
 
 pub mod daemon;
+pub mod dlm_controld;
 mod drbd;
 mod fencing;
 mod firewall;
+pub mod gfs2_limits;
 mod gluster;
 mod hosts;
 pub mod kernel_dlm;

@@ -37,6 +37,10 @@ impl Host {
         Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
     }
 
+    pub(crate) fn is_selinux_enforcing(&self) -> bool {
+        fs::read_to_string(self.path("/sys/fs/selinux/enforce")).is_ok_and(|mode| mode.trim() == "1")
+    }
+
     /// Whether a path is known not to exist. A path that the caller may not examine counts as present.
     pub(crate) fn lacks(&self, path: impl AsRef<Path>) -> bool {
         self.path(path).try_exists().is_ok_and(|exists| !exists)

@@ -81,7 +81,10 @@ fn examine_root(root: &Root, is_local: bool, takeover_on: Option<&Host>, report:
     let system = System::read(root, report);
     checks::all(&system, report);
     checks::kernel_dlm::check(&system, root, report);
-    report.about(Product::Dlm, |report| checks::daemon::check_dlm_conf(root, report));
+    report.about(Product::Dlm, |report| checks::dlm_controld::check(&system, root, report));
+    if let Some(host) = takeover_on {
+        report.about(Product::Gfs2, |report| checks::gfs2_limits::check(&system, root, host, report));
+    }
     runbook::check_history(root, report);
     let copy = (!is_local).then_some(root);
     report.about(Product::Cluster, |report| {

@@ -40,13 +40,14 @@ impl Product {
         }
     }
 
-    /// Returns the software (DRBD, GlusterFS or the cluster stack) to which the configuration file at `path`
+    /// Returns the software to which the configuration file at `path`
     /// belongs.
     pub(crate) fn of_path(path: &str) -> Option<Self> {
-        let owners: [(&[&str], Self); 3] = [
+        let owners: [(&[&str], Self); 4] = [
             (&["/etc/drbd"], Self::Drbd),
             (&["/etc/gluster", "/var/lib/gluster"], Self::Gluster),
             (&["/etc/corosync", "/etc/cluster", "/var/lib/pacemaker", "/var/lib/heartbeat"], Self::Cluster),
+            (&["/etc/dlm", "/etc/default/dlm", "/etc/sysconfig/dlm"], Self::Dlm),
         ];
         let owner =
             owners.iter().find(|(prefixes, _)| prefixes.iter().any(|prefix| path.starts_with(prefix)));

@@ -53,6 +53,9 @@ pub struct Finding {
     /// The product whose configuration the finding is about.
     #[serde(skip)]
     pub(crate) product: Option<Product>,
+    /// Whether the finding names something that needs the kernel's DLM.
+    #[serde(skip)]
+    pub(crate) needs_kernel_dlm: bool,
 }
 
 impl Finding {
@@ -117,6 +120,7 @@ impl Report {
             reason: reason.into(),
             mend: entry.mend.to_owned(),
             product: self.product,
+            needs_kernel_dlm: false,
         });
         self.findings.last_mut().expect("just pushed")
     }

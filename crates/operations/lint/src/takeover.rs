@@ -3,7 +3,7 @@
 use std::fmt;
 use std::path::Path;
 
-use cluster_conf::{DLM_CONF, Settings};
+use cluster_conf::Settings;
 use serde::Serialize;
 
 use crate::host::Kernel;
@@ -82,6 +82,11 @@ pub fn require(product: Product) -> Result<(), Refusal> {
     if obstacles.is_empty() { Ok(()) } else { Err(Refusal { product, obstacles }) }
 }
 
+/// Whether this host's configuration has a `controld` resource, or a mount that needs the DLM.
+pub fn uses_dlm() -> bool {
+    crate::examine(Path::new("/"), None, &mut Report::default()).is_some_and(|system| system.uses_dlm())
+}
+
 /// Returns the lint findings that keep Lockstep from replacing the upstream `product`. Mistakes that affect
 /// upstream in the same way, such as a blocked port, are not among them.
 fn obstacles(report: &Report, product: Product) -> impl Iterator<Item = &Finding> {
@@ -96,8 +101,8 @@ fn obstacles(report: &Report, product: Product) -> impl Iterator<Item = &Finding
                 | Code::HostUnfit
         );
         let concerns: bool = match (product, finding.product) {
-            // The cluster daemon contains the lock manager, but does not read dlm.conf.
-            (Product::Cluster, Some(Product::Dlm)) => !finding.file.ends_with(DLM_CONF),
+            // The cluster daemon contains the lock manager, but ignores the settings of `dlm_controld`.
+            (Product::Cluster, Some(Product::Dlm)) => finding.needs_kernel_dlm,
             // An unreadable CIB may hide another user of the kernel's DLM.
             (Product::Dlm, Some(Product::Cluster)) => finding.code == Code::Unreadable,
             (_, owner) => owner == Some(product),

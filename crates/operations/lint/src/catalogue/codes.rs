@@ -25,6 +25,11 @@ codes! {
         "Reported with `--takeover`: the kernel is too old, FUSE or loop devices are missing, or the cluster's key or \
          watchdog is."
         "provide what the finding names";
+    TakeoverLimit "takeover-limit" Warning "GFS2 can be taken over, but loses something that the kernel's offers"
+        "Reported with `--takeover`. Lockstep's GFS2 is a FUSE file system. It needs a recent kernel for shared mappings and \
+         to survive a crash, SELinux gives all its files one label, and NFS cannot export it reliably. Lint goes by the \
+         kernel's version, and does not see what a vendor has backported."
+        "check that no application depends on it, or keep the kernel's GFS2 on this node";
     FailoverTime "failover-time" Note "How long writes stop when a node dies"
         "Corosync waits `token` ms before it suspects a node, then `consensus` ms (by default 1.2 times as long) before \
          it forms a membership without it. Each listed node beyond two adds `token_coefficient` (650 ms) to the token. \

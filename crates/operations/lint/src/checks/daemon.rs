@@ -1,8 +1,8 @@
-//! Checks corosync.conf, cluster.conf and dlm.conf with the daemons' own parsers.
+//! Checks corosync.conf and cluster.conf with the cluster daemon's own parser.
 
 use std::path::Path;
 
-use cluster_conf::{COROSYNC_CONF, DLM_CONF, DlmSettings, Settings};
+use cluster_conf::{COROSYNC_CONF, Settings};
 use conf::{Files, Sources, Span};
 
 use crate::input::Root;
@@ -39,14 +39,5 @@ pub fn check(system: &System, root: &Root, report: &mut Report) -> Option<Settin
             }
             None
         }
-    }
-}
-
-/// Adds a lint finding if Lockstep's `dlm_controld` would refuse dlm.conf.
-pub fn check_dlm_conf(root: &Root, report: &mut Report) {
-    if let Some(file) = root.document(DLM_CONF)
-        && let Err(why) = DlmSettings::read(root, Path::new(DLM_CONF), &[])
-    {
-        report.add(Code::Unsupported, &file.at(0), format!("Lockstep's dlm_controld would not start: {why}"));
     }
 }

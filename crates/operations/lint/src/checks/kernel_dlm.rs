@@ -6,7 +6,8 @@ use crate::model::cib::{Cib, Primitive};
 use crate::{Code, Product, Report};
 
 const INSTEAD_OF_SHARED_VOLUME_GROUPS: &str = "give the volume group `--lock-type sanlock`, which needs no DLM; or `--lock-type \
-    none`, activate its linear volumes on every node, and change it only while one node uses it; or put GFS2 directly on the LUN";
+    none`, activate its linear volumes on every node, and change it only while one node uses it; or put GFS2 directly on the LUN. \
+    Except with sanlock, also remove the lvmlockd resource and each LVM-activate with vg_access_mode=lvmlockd";
 
 const INSTEAD_OF_OCFS2: &str = "move OCFS2 to its own cluster stack, o2cb, or its data to GFS2";
 
@@ -25,7 +26,7 @@ pub fn check(system: &System, root: &Root, report: &mut Report) {
     report.about(Product::Dlm, |report| {
         for User { at, name, alternative } in &users {
             let reason: String = format!("{name} needs the kernel's DLM, which cannot run beside Lockstep's");
-            report.add(Code::Unsupported, at, reason).mend(*alternative);
+            report.add(Code::Unsupported, at, reason).mend(*alternative).needs_kernel_dlm = true;
         }
     });
     let Some(User { name, alternative, .. }) = users.first() else { return };

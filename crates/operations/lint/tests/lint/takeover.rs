@@ -198,3 +198,144 @@ fn dlm_conf_counts_only_against_the_lock_manager() {
     let [verdict] = &refused(&root, &host)[..] else { panic!("{:?}", refused(&root, &host)) };
     assert!(verdict.starts_with("dlm: cannot") && verdict.contains("protocol"), "{verdict}");
 }
+
+#[test]
+fn an_unreadable_dlm_conf_refuses_the_lock_manager() {
+    let (mut root, host) = site();
+    root.write("etc/dlm/dlm.conf", b"\0");
+    let [verdict] = &refused(&root, &host)[..] else { panic!("{:?}", refused(&root, &host)) };
+    assert!(verdict.starts_with("dlm: cannot"), "{verdict}");
+}
+
+const FSTAB: (&str, &str) = ("etc/fstab", "/dev/sdb /shared gfs2 _netdev 0 0\n");
+
+/// The file and the reason of each error in a site with more files. Asserts that they count only against `dlm`.
+#[track_caller]
+fn controld_errors(files: &[(&str, &str)]) -> Vec<String> {
+    let (mut root, host) = site();
+    files.iter().for_each(|(path, text)| root.write(path, text));
+    let report = lint::check_takeover(&root.path(""), &Host::at(&host.path("")));
+    let errors = report.findings.iter().filter(|finding| finding.code == Code::Unsupported);
+    let errors = Vec::from_iter(errors.map(|finding| format!("{}: {}", finding.file, finding.reason)));
+    let refused = report.products.iter().filter(|verdict| !verdict.can_be_taken_over);
+    assert_eq!(
+        Vec::from_iter(refused.map(|verdict| verdict.product)),
+        Vec::from_iter(errors.first().map(|_| Product::Dlm))
+    );
+    errors
+}
+
+#[track_caller]
+fn assert_controld_refuses(files: &[(&str, &str)], file: &str, reason: &str) {
+    let errors = controld_errors(files);
+    let [error] = &errors[..] else { panic!("{errors:?}") };
+    assert!(error.contains(&format!("{file}: Lockstep's dlm_controld")) && error.contains(reason), "{error}");
+}
+
+fn controld_with(args: &str) -> String {
+    format!("{RESOURCES}primitive dlm ocf:pacemaker:controld params args=\"{args}\"\nclone dlms dlm\n")
+}
+
+#[test]
+fn the_arguments_of_a_controld_resource_are_checked() {
+    for (args, reason) in [
+        ("-s 0 -o 1", "plock_ownership=1"),
+        ("-s 0 -r sctp", "protocol=sctp"),
+        ("--enable_fenceing 0", "--enable_fenceing"),
+        ("-V", "only print"),
+    ] {
+        assert_controld_refuses(&[("etc/crm.conf", &controld_with(args))], "crm.conf", reason);
+    }
+    let sctp = ("etc/dlm/dlm.conf", "protocol=sctp\n");
+    assert_controld_refuses(&[("etc/crm.conf", &controld_with("-s 0")), sctp], "dlm.conf", "protocol=sctp");
+    assert_eq!(controld_errors(&[("etc/crm.conf", &controld_with("-K 1 -q0 -r tcp")), sctp]), [""; 0]);
+}
+
+#[test]
+fn the_options_of_dlm_service_are_checked_if_it_starts_the_daemon() {
+    let resources = controld_with("-s 0");
+    let enabled = ("etc/systemd/system/multi-user.target.wants/dlm.service", "");
+    for file in ["etc/default/dlm", "etc/sysconfig/dlm"] {
+        let options = (file, "DLM_CONTROLD_OPTS=\"--plock_ownership 1\"\n");
+        assert_controld_refuses(&[options], file, "plock_ownership=1");
+        assert_eq!(controld_errors(&[options, ("etc/crm.conf", &resources)]), [""; 0]);
+        assert_controld_refuses(&[options, ("etc/crm.conf", &resources), enabled], file, "plock_ownership=1");
+        assert_eq!(controld_errors(&[(file, "#DLM_CONTROLD_OPTS=\"-o 1\"\n"), FSTAB]), [""; 0]);
+    }
+}
+
+#[test]
+fn rrp_mode_selects_sctp_and_a_second_link_does_not() {
+    let links = CLUSTER
+        .replace("10.0.0.1\n", "10.0.0.1\n ring1_addr: 10.0.1.1\n")
+        .replace("10.0.0.2\n", "10.0.0.2\n ring1_addr: 10.0.1.2\n");
+    assert_eq!(controld_errors(&[("etc/corosync/corosync.conf", &links), FSTAB]), [""; 0]);
+    let passive = links.replace("version: 2", "version: 2\n rrp_mode: passive");
+    let corosync = ("etc/corosync/corosync.conf", passive.as_str());
+    assert_controld_refuses(&[corosync, FSTAB], "corosync.conf", "SCTP");
+    assert_eq!(controld_errors(&[corosync]), [""; 0], "nothing uses the DLM");
+    assert_eq!(controld_errors(&[corosync, FSTAB, ("etc/dlm/dlm.conf", "protocol=tcp\n")]), [""; 0]);
+    assert_eq!(controld_errors(&[corosync, ("etc/crm.conf", &controld_with("-r tcp"))]), [""; 0]);
+}
+
+/// The warnings about GFS2's limits for a site with more files, on a host with `kernel` and SELinux's `enforce`.
+fn limits(kernel: &str, enforce: &str, files: &[(&str, &str)]) -> Vec<String> {
+    let (mut root, mut host) = site();
+    files.iter().for_each(|(path, text)| root.write(path, text));
+    host.replace("osrelease", "5.14.0", kernel);
+    host.write("sys/fs/selinux/enforce", enforce);
+    assert_eq!(root.find(Code::TakeoverLimit), None);
+    let report = lint::check_takeover(&root.path(""), &Host::at(&host.path("")));
+    assert!(
+        report.products.iter().all(|verdict| verdict.product != Product::Gfs2 || verdict.can_be_taken_over)
+    );
+    let found = report.findings.into_iter().filter(|finding| finding.code == Code::TakeoverLimit);
+    found
+        .inspect(|finding| assert_eq!(finding.severity, Severity::Warning))
+        .map(|finding| finding.reason)
+        .collect()
+}
+
+#[test]
+fn a_shared_gfs2_on_an_old_kernel_gives_warnings() {
+    let count = |found: &[String], text: &str| found.iter().filter(|reason| reason.contains(text)).count();
+    for (kernel, expected) in [("6.5.0", (1, 1)), ("6.6.0", (0, 1)), ("6.8.0", (0, 1)), ("6.9.0", (0, 0))] {
+        let found = limits(kernel, "0", &[FSTAB]);
+        assert_eq!((count(&found, "shared mappings"), count(&found, "fenced")), expected, "{kernel}");
+    }
+    assert_eq!(
+        limits("6.1.0", "0", &[("etc/fstab", "/dev/sdb /a gfs2 lockproto=lock_nolock 0 0\n")]),
+        [""; 0]
+    );
+}
+
+#[test]
+fn enforcing_selinux_gives_a_warning_for_a_gfs2_without_a_context() {
+    assert!(matches!(&limits("6.12.0", "1", &[FSTAB])[..], [only] if only.contains("fusefs_t")));
+    assert_eq!(limits("6.12.0", "1", &[]), [""; 0]);
+    let labelled = ("etc/fstab", "/dev/sdb /shared gfs2 context=system_u:object_r:virt_image_t:s0 0 0\n");
+    assert_eq!(limits("6.12.0", "1", &[labelled]), [""; 0]);
+}
+
+#[test]
+fn an_nfs_export_of_a_gfs2_gives_a_warning() {
+    let fstab = ("etc/fstab", "/dev/sdb /shared gfs2 _netdev 0 0\n/dev/sdc /shared/local xfs defaults 0 0\n");
+    for export in [
+        ("etc/exports", "/shared *(rw)\n"),
+        ("etc/exports.d/home.exports", "\"/shared/home\" *(rw)\n"),
+        ("etc/crm.conf", "primitive nfs ocf:heartbeat:exportfs params directory=/shared/ fsid=1\n"),
+    ] {
+        let found = limits("6.12.0", "0", &[fstab, export]);
+        assert!(matches!(&found[..], [only] if only.contains("stale")), "{export:?}: {found:?}");
+    }
+    let others = ("etc/exports", "#/shared *(rw)\n/shared2 *(rw)\n/shared/local/a *(rw)\n");
+    assert_eq!(limits("6.12.0", "0", &[fstab, others]), [""; 0]);
+}
+
+#[test]
+fn the_advice_for_lvmlockd_names_the_resources_to_remove() {
+    let (mut root, _) = site();
+    root.write("etc/crm.conf", format!("{SHARED}{VOLUME_GROUP}"));
+    let advice = root.expect(Code::Unsupported, "primitive").mend;
+    assert!(advice.contains("remove the lvmlockd") && advice.contains("LVM-activate"), "{advice}");
+}

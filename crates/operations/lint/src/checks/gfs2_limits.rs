@@ -1,0 +1,86 @@
+//! What a GFS2 mount loses in a takeover, because Lockstep serves it through FUSE.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use crate::host::Kernel;
+use crate::input::Root;
+use crate::model::mounts::Mount;
+use crate::model::{System, Value};
+use crate::{Code, Host, Product, Report};
+
+/// The Linux versions that a shared mount needs, each with what happens on an older one.
+const KERNEL_LIMITS: [(Kernel, &str); 2] = [
+    ((6, 6), "writable shared mappings fail with ENODEV"),
+    ((6, 9), "a crash of the worker ends the mount, and under dlm_controld has the node fenced"),
+];
+
+/// Linux's `PATH_MAX`. A longer path cannot be exported.
+const PATH_BYTES_MAX: usize = 4096;
+
+pub fn check(system: &System, root: &Root, host: &Host, report: &mut Report) {
+    for mount in system.mounts.iter().filter(|mount| is_gfs2(mount)) {
+        check_kernel(mount, host, report);
+        if host.is_selinux_enforcing() && mount.option("context").is_none() {
+            let reason: String = format!(
+                "SELinux is enforcing, and is expected to label all files in {} fusefs_t, which confined services may not use",
+                mount.directory
+            );
+            let mend: &str = "set the service's boolean, such as virt_use_fusefs, and try it on one node: Lockstep is untested with SELinux";
+            report.add(Code::TakeoverLimit, &mount.at, reason).mend(mend);
+        }
+    }
+    check_exports(system, root, report);
+}
+
+fn is_gfs2(mount: &Mount) -> bool {
+    Product::of_file_system(&mount.kind) == Some(Product::Gfs2)
+}
+
+fn check_kernel(mount: &Mount, host: &Host, report: &mut Report) {
+    let Some((major, minor)) = host.kernel().filter(|_| mount.needs_dlm()) else { return };
+    for ((needed_major, needed_minor), effect) in KERNEL_LIMITS {
+        if (major, minor) < (needed_major, needed_minor) {
+            let reason: String =
+                format!("{} is shared, and on this host's Linux {major}.{minor} {effect}", mount.directory);
+            report
+                .add(Code::TakeoverLimit, &mount.at, reason)
+                .mend(format!("boot Linux {needed_major}.{needed_minor} or later"));
+        }
+    }
+}
+
+fn check_exports(system: &System, root: &Root, report: &mut Report) {
+    let mounts: BTreeMap<&Path, &Mount> =
+        system.mounts.iter().map(|mount| (Path::new(&mount.directory), mount)).collect();
+    if !mounts.values().any(|mount| is_gfs2(mount)) {
+        return;
+    }
+    for export in exports(system, root) {
+        let innermost: Option<&&Mount> =
+            Path::new(&export.text).ancestors().find_map(|directory| mounts.get(directory));
+        if let Some(mount) = innermost.filter(|mount| is_gfs2(mount)) {
+            let reason: String = format!(
+                "NFS exports files of {}, whose handles would become stale whenever the kernel drops an inode from its cache",
+                mount.directory
+            );
+            report
+                .add(Code::TakeoverLimit, &export.at, reason)
+                .mend("export it from a node that keeps the kernel's GFS2");
+        }
+    }
+}
+
+/// The directories in exports(5) and in the CIB's `exportfs` resources.
+fn exports(system: &System, root: &Root) -> Vec<Value> {
+    let resources = system.cib.iter().flat_map(|cib| cib.of_agent("exportfs"));
+    let mut exports: Vec<Value> =
+        resources.filter_map(|resource| resource.value_of("directory").cloned()).collect();
+    for file in root.document("/etc/exports").into_iter().chain(root.documents("/etc/exports.d/*.exports")) {
+        exports.extend(
+            file.records().filter_map(|(at, words)| Some(Value::new(words.first()?.trim_matches('"'), at))),
+        );
+    }
+    exports.retain(|export| export.text.starts_with('/') && export.text.len() < PATH_BYTES_MAX);
+    exports
+}
