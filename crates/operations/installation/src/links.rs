@@ -36,6 +36,11 @@ const PCS: &str = "pcs";
 /// The product that replaces `dlm_controld`.
 const DLM: &str = "dlm";
 
+const GFS2: &str = "gfs2";
+
+/// The path of the kernel's `dlm_controld`, which is never diverted.
+const ORIGINAL_DLM_CONTROLD: &str = "/usr/sbin/dlm_controld";
+
 /// Make the originals' command and unit names run Lockstep, or undo that
 ///
 /// The package installs drbdadm, mount.gfs2, gluster, crm and the rest below /usr/lib/lockstep, where they disturb no
@@ -137,7 +142,33 @@ fn run(arguments: Arguments) -> anyhow::Result<()> {
     record.change_to(&after)?;
     after.difference(&before).for_each(|product| println!("{product}: enabled"));
     before.difference(&after).for_each(|product| println!("{product}: disabled"));
+    if let Some(warning) = dlm_mismatch(&before, &after)
+        && Path::new(ORIGINAL_DLM_CONTROLD).exists()
+        && (daemons::has_process_named("dlm_controld") || lint::takeover::uses_dlm())
+    {
+        eprintln!("lockstep links: warning: {warning}");
+    }
     Ok(())
+}
+
+/// Returns a warning if a change of the enabled products leaves GFS2 and the lock manager with different
+/// implementations.
+fn dlm_mismatch(before: &BTreeSet<String>, after: &BTreeSet<String>) -> Option<&'static str> {
+    let halves = |products: &BTreeSet<String>| {
+        (products.contains(GFS2), products.contains(DLM) || products.contains("cluster"))
+    };
+    match halves(after) {
+        unchanged if unchanged == halves(before) => None,
+        (true, false) => Some(
+            "Lockstep's GFS2 cannot mount a shared file system with the kernel's dlm_controld: \
+             run `lockstep links enable dlm` or `lockstep links disable gfs2`",
+        ),
+        (false, true) => Some(
+            "the kernel's GFS2 cannot mount a shared file system with Lockstep's lock manager: \
+             enable `gfs2` too, or disable `dlm` and `cluster`",
+        ),
+        _ => None,
+    }
 }
 
 impl Selection {
@@ -317,5 +348,31 @@ fn remove_if_present(path: &Path) -> anyhow::Result<()> {
     match fs::remove_file(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
         removed => removed.with_context(|| path.display().to_string()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn switching_only_gfs2_or_only_the_lock_manager_gives_a_warning() {
+        let products = |names: &str| BTreeSet::from_iter(names.split_whitespace().map(str::to_owned));
+        for (before, after, expected) in [
+            ("", "gfs2", Some("Lockstep's GFS2")),
+            ("dlm gfs2", "gfs2", Some("Lockstep's GFS2")),
+            ("", "dlm", Some("the kernel's GFS2")),
+            ("", "dlm gfs2", None),
+            ("cluster", "cluster gfs2", None),
+            ("dlm gfs2", "", None),
+            ("gfs2", "drbd gfs2", None),
+        ] {
+            let warning = dlm_mismatch(&products(before), &products(after));
+            assert_eq!(
+                warning.and_then(|text| text.split(" cannot").next()),
+                expected,
+                "{before} to {after}"
+            );
+        }
     }
 }
