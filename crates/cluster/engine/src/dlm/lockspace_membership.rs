@@ -138,8 +138,8 @@ impl LockspaceCoordinator {
             }
         }
         let mut commands: BTreeMap<NodeId, BTreeMap<String, LockspaceCommand>> = BTreeMap::new();
-        for (lockspace, reports) in lockspaces {
-            for (node, change) in changes(&reports) {
+        for (lockspace, changes) in changes_of_all(lockspaces) {
+            for (node, change) in changes {
                 commands.entry(node).or_default().insert(lockspace.to_owned(), change);
             }
         }
@@ -158,6 +158,36 @@ impl LockspaceCoordinator {
         });
         updates.collect()
     }
+}
+
+/// Computes the next commands for each lockspace.
+///
+/// A `Start` with new members restarts the session between two nodes unless they share another lockspace. Each node
+/// decides that from its own member lists, and a lost update makes those differ. So only one lockspace at a time
+/// admits nodes, and it starts them only while all other lockspaces agree on their members.
+fn changes_of_all(
+    mut lockspaces: BTreeMap<&str, BTreeMap<NodeId, LockspaceReport>>,
+) -> BTreeMap<&str, BTreeMap<NodeId, LockspaceCommand>> {
+    let is_waiting = |report: &LockspaceReport| report.is_wanted && report.members.is_empty();
+    let is_joining = |report: &LockspaceReport| {
+        report.is_wanted && !report.members.is_empty() && report.last_running_members.is_empty()
+    };
+    let first_with = |is_meant: &dyn Fn(&LockspaceReport) -> bool| {
+        lockspaces.iter().find(|(_, reports)| reports.values().any(is_meant)).map(|(name, _)| *name)
+    };
+    let admitting: Option<&str> = first_with(&is_joining).or_else(|| first_with(&is_waiting));
+    let mut commands: BTreeMap<&str, BTreeMap<NodeId, LockspaceCommand>> = BTreeMap::new();
+    for (name, reports) in &mut lockspaces {
+        reports.retain(|_, report| Some(*name) == admitting || !is_waiting(report));
+        commands.insert(name, changes(reports));
+    }
+    let are_others_busy: bool =
+        commands.iter().any(|(name, changes)| Some(*name) != admitting && !changes.is_empty());
+    let admits = |command: &LockspaceCommand| matches!(command, LockspaceCommand::Start { new, .. } if !new.is_empty());
+    commands.retain(|name, changes| {
+        !(are_others_busy && Some(*name) == admitting && changes.values().any(admits))
+    });
+    commands
 }
 
 /// Computes the next command for each node that has a given lockspace. Nodes without a report must be fenced
@@ -196,10 +226,12 @@ pub fn changes(reports: &BTreeMap<NodeId, LockspaceReport>) -> BTreeMap<NodeId, 
     if reports.values().all(|report| report.is_started && report.members == wanted) {
         return BTreeMap::new();
     }
-    // A node is new if it has never completed recovery, or if another node was started without it.
+    // A node is new if it has never completed recovery, or if another node was started without it. The list of a
+    // node that is leaving may predate the join.
     let is_new = |node: &NodeId, report: &LockspaceReport| {
-        let is_without =
-            |theirs: &LockspaceReport| !theirs.members.is_empty() && !theirs.members.contains(node);
+        let is_without = |theirs: &LockspaceReport| {
+            theirs.is_wanted && !theirs.members.is_empty() && !theirs.members.contains(node)
+        };
         report.last_running_members.is_empty() || reports.values().any(|theirs| is_without(theirs))
     };
     let new = reports.iter().filter(|(node, report)| report.is_wanted && is_new(node, report));

@@ -474,8 +474,7 @@ impl Manager {
         while let Some(effect) = effects.pop_front() {
             match effect {
                 // A session with the node's next incarnation must not begin with packets for this one.
-                Effect::Send { to, .. }
-                    if self.has_kernel_peers && self.entry_mut(name).lost.contains(&to) => {}
+                Effect::Send { to, .. } if self.entry_mut(name).lost.contains(&to) => {}
                 Effect::Send { to, message } => self.send(to, Body::Message { lockspace: id, message }, out),
                 Effect::SendRcom { to, rcom } => {
                     self.send(to, Body::Rcom { lockspace: id, rcom }, out);

@@ -160,18 +160,34 @@ impl Cluster {
     /// Runs one round of the lockspace coordinator on the test cluster. Returns whether it issued any
     /// command.
     fn decide(&mut self) -> bool {
+        self.decide_without(&[])
+    }
+
+    /// Like `decide`, but the updates for the nodes in `lost` do not arrive.
+    fn decide_without(&mut self, lost: &[u32]) -> bool {
+        let ids: Vec<u32> = (1..=self.nodes.len() as u32).filter(|id| !self.node(*id).is_off).collect();
+        let mut coordinator = LockspaceCoordinator::new(ids.clone());
+        for id in ids {
+            coordinator.receive_report(id, 0, 0, self.node(id).manager.reports());
+        }
         let mut is_busy = false;
-        for space in SPACES {
-            let reports = self.nodes.iter().zip(1..).filter(|(node, _)| !node.is_off);
-            let reports = reports.filter_map(|(node, id)| Some((id, node.manager.reports().remove(space)?)));
-            for (id, change) in changes(&reports.collect()) {
+        for (id, update) in coordinator.decide() {
+            is_busy |= !update.changes.is_empty();
+            for (space, change) in update.changes.into_iter().filter(|_| !lost.contains(&id)) {
                 let mut out = Vec::new();
-                self.node(id).manager.apply_change(space, change, &mut out);
+                self.node(id).manager.apply_change(&space, change, &mut out);
                 self.take(id, out);
-                is_busy = true;
             }
         }
         is_busy
+    }
+
+    /// Completes the running recoveries, without the coordinator.
+    fn recover(&mut self) {
+        while self.nodes.iter().any(|node| node.manager.is_recovering()) {
+            self.retry();
+            while self.deliver(0) {}
+        }
     }
 
     fn deliver(&mut self, which: usize) -> bool {
@@ -235,6 +251,7 @@ impl Cluster {
     /// Runs the test cluster until no packet, lockspace command or recovery is outstanding.
     fn settle(&mut self) {
         let mut turns = (0..200_000_usize).map(|turn| turn.wrapping_mul(0x9e37_79b9) >> 16);
+        let mut retries = 0;
         loop {
             assert!(
                 !turns.all(|turn| self.deliver(turn)),
@@ -243,9 +260,17 @@ impl Cluster {
                 self.nodes.iter().map(|node| &node.manager).collect::<Vec<_>>()
             );
             if !self.decide() {
-                if !self.nodes.iter().any(|node| node.manager.is_recovering()) {
+                // A node reports no new lockspace while it closes a session.
+                let is_closing = |manager: &Manager| manager.reports().len() < manager.status().len();
+                if !self.nodes.iter().any(|node| node.manager.is_recovering() || is_closing(&node.manager)) {
                     return;
                 }
+                retries += 1;
+                assert!(
+                    retries < 1000,
+                    "a recovery hangs: {:?}",
+                    self.nodes.iter().map(|node| node.manager.status()).collect::<Vec<_>>()
+                );
                 self.retry();
             }
         }
@@ -257,7 +282,7 @@ proptest! {
 
     #[test]
     fn client_locks_never_conflict_and_are_released_on_disconnect(
-        steps in prop::collection::vec((0_u8..24, 1_u32..4, 0_usize..64, 0_usize..6), 1..150),
+        steps in prop::collection::vec((0_u8..30, 1_u32..4, 0_usize..64, 0_usize..6), 1..150),
     ) {
         let mut cluster = Cluster::new(3);
         for (what, id, which, mode) in steps {
@@ -278,6 +303,16 @@ proptest! {
                 (12, _) => cluster.retry(),
                 (13..=15, _) => {
                     cluster.decide();
+                }
+                (16..=17, _) => {
+                    cluster.decide_without(&[id, which as u32 % 6]);
+                }
+                (18, _) if which < 16 => cluster.node(id).manager.pause(),
+                (19..=21, _) => {
+                    for _ in 0..which % 12 {
+                        cluster.retry();
+                        (0..50).for_each(|turn| _ = cluster.deliver(which + turn));
+                    }
                 }
                 _ => {
                     for turn in 0..4 {
@@ -313,12 +348,12 @@ proptest! {
             }
         }
         cluster.settle();
-        for node in &cluster.nodes {
-            prop_assert!(node.manager.status().is_empty(), "{:?}", node.manager);
+        for _ in 0..100 {
+            cluster.retry();
+            while cluster.deliver(0) {}
         }
-        for (node, id) in cluster.nodes.iter().zip(1..) {
-            let others = (1..=3).filter(|other| *other != id);
-            prop_assert!(others.into_iter().all(|other| node.manager.unacked(other).is_empty()), "{:?}", node.manager);
+        for node in &cluster.nodes {
+            prop_assert!(node.manager.is_idle(), "{:?}", node.manager);
         }
     }
 }
@@ -530,20 +565,10 @@ fn a_node_that_misses_its_drop_gives_up_its_resources() {
         cluster.settle();
         cluster.disconnect_client(2, 2);
         assert!(cluster.decide(), "all nodes stop");
-        for id in [1, 3] {
-            let start = LockspaceCommand::Start { members: vec![1, 3], new: vec![], initial_sequence: 9 };
-            let mut out = Vec::new();
-            cluster.node(id).manager.apply_change(SPACES[0], start, &mut out);
-            cluster.take(id, out);
-        }
+        cluster.decide_without(&[2]);
         for _ in 0..deliveries {
             if !cluster.deliver(0) {
-                let mut out = Vec::new();
-                cluster.node(1).manager.retry(&mut out);
-                cluster.take(1, out);
-                let mut out = Vec::new();
-                cluster.node(3).manager.retry(&mut out);
-                cluster.take(3, out);
+                cluster.retry();
             }
         }
         cluster.connect_client(2, 0);
@@ -556,6 +581,61 @@ fn a_node_that_misses_its_drop_gives_up_its_resources() {
             assert!(locks.values().all(|(_, mode, _)| mode.is_none()), "after {deliveries}: {locks:?}");
         }
     }
+}
+
+#[test]
+fn the_members_of_a_departed_node_make_no_running_node_new() {
+    let mut cluster = Cluster::new(3);
+    cluster.connect_client(1, 0);
+    cluster.settle();
+    cluster.disconnect_client(1, 1);
+    cluster.connect_client(2, 0);
+    cluster.connect_client(3, 0);
+    cluster.decide();
+    cluster.decide_without(&[1]);
+    cluster.recover();
+    for (id, mode) in [(2, Mode::Nl), (3, Mode::Ex)] {
+        cluster.lock(id, id.into(), 0, mode);
+        while cluster.deliver(0) {}
+    }
+    cluster.settle();
+    cluster.lock(2, 2, 0, Mode::Ex);
+    cluster.settle();
+    assert_eq!(cluster.node(2).clients[&2].locks[&2], (0, None, true));
+}
+
+#[test]
+fn both_sides_restart_a_session_after_a_lost_update_for_two_lockspaces() {
+    for lost in [1, 2] {
+        let mut cluster = Cluster::new(2);
+        (0..2).for_each(|space| cluster.connect_client(1, space));
+        cluster.settle();
+        (0..2).for_each(|space| cluster.connect_client(2, space));
+        cluster.decide();
+        cluster.decide_without(&[lost]);
+        cluster.settle();
+        (0..8).for_each(|name| cluster.lock(2, 3, name, Mode::Ex));
+        cluster.settle();
+        assert!(cluster.node(2).clients[&3].locks.values().all(|(_, mode, _)| mode.is_some()));
+    }
+}
+
+/// Another lockspace keeps the session alive, so the request arrives after its sender has joined again.
+#[test]
+fn a_request_from_before_a_rejoin_is_not_executed() {
+    let mut cluster = Cluster::new(2);
+    [(1, 0), (1, 1), (2, 1), (2, 0)].into_iter().for_each(|(id, space)| cluster.connect_client(id, space));
+    for (id, client, mode) in [(1, 1, Mode::Nl), (2, 4, Mode::Nl), (2, 4, Mode::Ex)] {
+        cluster.settle();
+        cluster.lock(id, client, 0, mode);
+    }
+    cluster.disconnect_client(2, 4);
+    cluster.connect_client(2, 0);
+    while cluster.decide() {}
+    cluster.settle();
+    cluster.lock(1, 1, 0, Mode::Ex);
+    cluster.settle();
+    assert_eq!(cluster.node(1).clients[&1].locks[&2], (0, Some(Mode::Ex), false));
 }
 
 /// A node leaves the lockspace without having sent a packet, and its peer's packets arrive only afterwards.

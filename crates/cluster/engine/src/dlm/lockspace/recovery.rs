@@ -54,6 +54,9 @@ pub(super) struct Recovering {
     /// The ids of the locks that this node masters for nodes that have left. They are tracked by lock instead
     /// of by node, because such a node may rejoin before recovery completes.
     departed_locks: BTreeSet<u32>,
+    /// The members that have just joined, or all others if this node has. Their lock messages are from an earlier
+    /// membership until the directory is rebuilt: a session outlives a lockspace if the two nodes share another.
+    new_peers: BTreeSet<NodeId>,
     /// Lock messages that arrived during recovery, with their senders.
     pub(super) deferred: Vec<(NodeId, Message)>,
     /// Conversions whose master died before replying, to be repeated after recovery.
@@ -83,9 +86,10 @@ impl Lockspace {
     /// Suspends locking for a membership change, until [`start`](Self::start) and the recovery that follows.
     pub fn stop(&mut self) {
         // Keep the work of an interrupted recovery: a second node may fail during it.
-        let Recovering { deferred, conversions, departed_locks, .. } =
+        let Recovering { deferred, conversions, departed_locks, new_peers, .. } =
             self.recovering.take().unwrap_or_default();
-        self.recovering = Some(Recovering { deferred, conversions, departed_locks, ..Recovering::default() });
+        self.recovering =
+            Some(Recovering { deferred, conversions, departed_locks, new_peers, ..Recovering::default() });
         self.plocks.stop();
         self.recovery_status = 0;
         self.recovery_sequence += 1;
@@ -114,7 +118,9 @@ impl Lockspace {
         let known: Vec<NodeId> = members.iter().copied().filter(is_known).collect();
         self.purge_departed(&known);
         self.unweighted.retain(|node| known.contains(node));
-        self.recovering.as_mut().expect("the lockspace was stopped").step = Some(0);
+        let recovering: &mut Recovering = self.recovering.as_mut().expect("the lockspace was stopped");
+        recovering.step = Some(0);
+        recovering.new_peers.extend(members.iter().filter(|node| !known.contains(node)));
         self.plocks.start(&members);
         let departed_slots: Vec<u16> = self.slots.take_departed(&known);
         self.slots.start();
@@ -410,12 +416,13 @@ impl Lockspace {
     fn recover_masters(&mut self, out: &mut Vec<Effect>) {
         let members = self.members.clone();
         let recovering = self.recovering.as_mut().expect("the lockspace is recovering");
+        let new_peers: BTreeSet<NodeId> = std::mem::take(&mut recovering.new_peers);
         // All earlier messages have arrived by now. Directory messages are obsolete, because lookups are
         // repeated.
         recovering.deferred.retain(|(from, message)| {
             let is_directory =
                 matches!(message.kind, MessageKind::Lookup | MessageKind::LookupReply | MessageKind::Remove);
-            members.contains(from) && !is_directory
+            members.contains(from) && !new_peers.contains(from) && !is_directory
         });
         let (mut names, mut ended) = (BTreeMap::<Vec<u8>, Vec<u32>>::new(), Vec::new());
         let masterless =
@@ -521,8 +528,12 @@ impl Lockspace {
         if !self.rsbs.get(&name).is_some_and(|rsb| rsb.is_at(self.me)) {
             self.rsbs.insert(name.clone(), Rsb::at(self.me));
         }
-        let is_known =
-            |number: &u32| self.locks.get(number).is_some_and(|lkb| lkb.remote_id == record.id.get());
+        let is_departed = |number: &u32| {
+            self.recovering.as_ref().is_some_and(|recovering| recovering.departed_locks.contains(number))
+        };
+        let is_known = |number: &u32| {
+            self.locks.get(number).is_some_and(|lkb| lkb.remote_id == record.id.get()) && !is_departed(number)
+        };
         let theirs = self.rsbs[&name].queues.locks().filter(|lock| lock.id.0 == from);
         if let Some(number) = theirs.map(|lock| lock.id.1).find(is_known) {
             // An interrupted recovery has already transferred this lock.
