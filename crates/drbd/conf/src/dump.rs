@@ -6,6 +6,7 @@ use super::model::{
     Address, Config, Global, Host, HostSelector, MetaDisk, Resource, Sections, Setting, Volume,
 };
 use crate::indented::Indented;
+use crate::v9;
 
 /// The column at which `drbdadm dump` aligns option values.
 const VALUE_COLUMN: usize = 24;
@@ -22,9 +23,10 @@ const COMMAND_TIMEOUTS: [(&str, u32, u32); 3] = [("short", 5, 5), ("medium", 600
 pub fn head(config: &Config, path: &Path, is_verbose: bool) -> String {
     let mut out = Indented::default();
     out.line(format_args!("# {}", canonical(path).display()));
-    write_global(&mut out, &config.global, is_verbose);
+    write_global(&mut out, config, is_verbose);
     if let Some(common) = &config.common {
-        out.block("common", |out| write_sections(out, common));
+        let write = if config.version_9.is_some() { v9::dump::write_sections } else { write_sections };
+        out.block("common", |out| write(out, common));
         out.gap();
     }
     out.into_text()
@@ -41,6 +43,9 @@ pub fn resource(config: &Config, resource: &Resource, node: &str) -> String {
     let file = canonical(config.sources.path(resource.span.file));
     out.line(format_args!("# defined at {}:{line}", file.display()));
     out.block(&format!("resource {name}"), |out| {
+        if config.version_9.is_some() {
+            return v9::dump::write_resource(out, resource, resource.is_stacked(node));
+        }
         for host in &resource.hosts {
             write_host(out, host);
         }
@@ -77,12 +82,13 @@ pub fn escaped(text: &str) -> String {
 }
 
 /// Writes `name value;` with the value aligned to [`VALUE_COLUMN`].
-fn write_aligned(out: &mut Indented, name: &str, value: &str) {
+pub(crate) fn write_aligned(out: &mut Indented, name: &str, value: &str) {
     let width = VALUE_COLUMN.saturating_sub(out.columns());
     out.line(format_args!("{name:width$} {value:>3};"));
 }
 
-fn write_global(out: &mut Indented, global: &Global, is_verbose: bool) {
+fn write_global(out: &mut Indented, config: &Config, is_verbose: bool) {
+    let global: &Global = &config.global;
     let usage_count = global.usage_count.as_deref().filter(|&answer| answer != "ask");
     let refresh = global.dialog_refresh.filter(|&seconds| seconds != 1);
     let has_settings = global.disable_ip_verification
@@ -108,7 +114,7 @@ fn write_global(out: &mut Indented, global: &Global, is_verbose: bool) {
         for ((name, initial, omitted), timeout) in COMMAND_TIMEOUTS.into_iter().zip(global.command_timeouts_s)
         {
             let seconds = timeout.unwrap_or(initial);
-            if seconds != omitted {
+            if seconds != omitted && config.version_9.is_none() {
                 out.line(format_args!("cmd-timeout-{name} {seconds};"));
             }
         }
@@ -136,20 +142,20 @@ fn write_sections(out: &mut Indented, sections: &Sections) {
     write_options(out, "handlers", &sections.handlers);
 }
 
-fn write_options(out: &mut Indented, name: &str, settings: &[Setting]) {
+pub(crate) fn write_options(out: &mut Indented, name: &str, settings: &[Setting]) {
     if !settings.is_empty() {
         out.block(name, |out| write_settings(out, settings));
     }
 }
 
-fn write_settings(out: &mut Indented, settings: &[Setting]) {
+pub(crate) fn write_settings(out: &mut Indented, settings: &[Setting]) {
     for setting in settings {
         write_aligned(out, setting.option.name, &escaped(&setting.value));
     }
 }
 
-fn write_host(out: &mut Indented, host: &Host) {
-    let title = match &host.selector {
+pub(crate) fn host_title(host: &Host) -> String {
+    match &host.selector {
         HostSelector::Named => format!("on {}", host.names_text()),
         HostSelector::Floating => {
             let address = host.address.as_ref();
@@ -157,8 +163,11 @@ fn write_host(out: &mut Indented, host: &Host) {
             format!("floating {}", shown.unwrap_or_default())
         }
         HostSelector::StackedOn(lower) => format!("stacked-on-top-of {}", escaped(&lower.text)),
-    };
-    out.block(&title, |out| {
+    }
+}
+
+fn write_host(out: &mut Indented, host: &Host) {
+    out.block(&host_title(host), |out| {
         if host.is_stacked() {
             out.line(format_args!("# on {} ", host.names_text()));
         }
@@ -180,10 +189,7 @@ fn write_host(out: &mut Indented, host: &Host) {
 
 fn write_volume(out: &mut Indented, volume: &Volume, is_stacked: bool) {
     write_options(out, "disk", &volume.disk_options);
-    let width = DEVICE_COLUMN.saturating_sub(out.columns());
-    let device = volume.device.as_ref().map(|device| format!("{} ", escaped(&device.text)));
-    let minor = volume.minor.map_or(String::new(), |(minor, _)| format!("minor {minor}"));
-    out.line(format_args!("{:width$}{}{minor};", "device", device.unwrap_or_default()));
+    write_device(out, volume);
     // A stacked volume inherits `disk` and `meta-disk` from the lower resource.
     if is_stacked {
         return;
@@ -191,6 +197,17 @@ fn write_volume(out: &mut Indented, volume: &Volume, is_stacked: bool) {
     if let Some(disk) = &volume.disk {
         write_aligned(out, "disk", &escaped(&disk.text));
     }
+    write_meta_disk(out, volume);
+}
+
+pub(crate) fn write_device(out: &mut Indented, volume: &Volume) {
+    let width = DEVICE_COLUMN.saturating_sub(out.columns());
+    let device = volume.device.as_ref().map(|device| format!("{} ", escaped(&device.text)));
+    let minor = volume.minor.map_or(String::new(), |(minor, _)| format!("minor {minor}"));
+    out.line(format_args!("{:width$}{}{minor};", "device", device.unwrap_or_default()));
+}
+
+pub(crate) fn write_meta_disk(out: &mut Indented, volume: &Volume) {
     match &volume.meta_disk {
         Some(MetaDisk::Internal) => write_aligned(out, "meta-disk", "internal"),
         Some(MetaDisk::Flexible(device)) => {
@@ -203,6 +220,10 @@ fn write_volume(out: &mut Indented, volume: &Volume, is_stacked: bool) {
     }
 }
 
-fn write_address(out: &mut Indented, address: &Address) {
-    out.line(format_args!("{:16} {} {address};", "address", address.family()));
+pub(crate) fn write_address(out: &mut Indented, address: &Address) {
+    out.line(format_args!("{};", address_line("address", address)));
+}
+
+pub(crate) fn address_line(keyword: &str, address: &Address) -> String {
+    format!("{keyword:16} {} {address}", address.family())
 }

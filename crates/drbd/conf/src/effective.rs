@@ -9,25 +9,17 @@ use drbd_format::meta::AlSize;
 use conf::Diagnostic;
 use support::Support;
 
-use super::model::{Config, Host, MetaDisk, Setting, Word};
+use super::model::{Config, Host, MetaDisk, Sections, Setting, Word};
 use super::options::{Kind, OptionDef, Section};
-use super::value;
+use super::{v9, value};
 
 /// Copies inherited options from `common` to each resource, and from there to each volume of each host. More
 /// specific settings win. Also gives a path to every device that has only a minor.
 pub fn expand(config: &mut Config) {
+    v9::lower(config);
     for resource in &mut config.resources {
-        if let Some(common) = &config.common {
-            let sections = &mut resource.sections;
-            inherit(&common.net, &mut sections.net);
-            inherit(&common.disk, &mut sections.disk);
-            inherit(&common.startup, &mut sections.startup);
-            inherit(&common.handlers, &mut sections.handlers);
-            inherit(&common.options, &mut sections.options);
-            sections.stacked_timeouts |= common.stacked_timeouts;
-            if sections.become_primary_on.is_empty() {
-                sections.become_primary_on.clone_from(&common.become_primary_on);
-            }
+        if let Some(common) = config.common.as_ref().filter(|_| resource.v9.template.is_none()) {
+            inherit_sections(common, &mut resource.sections);
         }
         for host in &mut resource.hosts {
             for volume in &mut host.volumes {
@@ -40,6 +32,18 @@ pub fn expand(config: &mut Config) {
                 }
             }
         }
+    }
+}
+
+pub(crate) fn inherit_sections(common: &Sections, sections: &mut Sections) {
+    inherit(&common.net, &mut sections.net);
+    inherit(&common.disk, &mut sections.disk);
+    inherit(&common.startup, &mut sections.startup);
+    inherit(&common.handlers, &mut sections.handlers);
+    inherit(&common.options, &mut sections.options);
+    sections.stacked_timeouts |= common.stacked_timeouts;
+    if sections.become_primary_on.is_empty() {
+        sections.become_primary_on.clone_from(&common.become_primary_on);
     }
 }
 

@@ -1,4 +1,4 @@
-//! The parser for drbd.conf, in the syntax of DRBD 8.3 and 8.4.
+//! The parser for drbd.conf, in the syntax of DRBD 8.3 and 8.4, and of DRBD 9 for two nodes.
 //!
 //! [`load`] reads a configuration with all its includes and returns its [`model`], in which every item keeps
 //! its source position. [`effective`] resolves inheritance and converts settings to the daemon's options, and
@@ -22,6 +22,7 @@ mod parse_options;
 pub mod statements;
 mod survey;
 mod unique;
+pub mod v9;
 pub mod value;
 
 pub use parse::{Invalid, load, load_also, load_default, load_from};

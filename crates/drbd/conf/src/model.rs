@@ -6,6 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use conf::{Diagnostic, Sources, Span};
 
 use super::options::{OptionDef, Section};
+use super::v9::model::Extensions;
 
 /// A word or quoted string of the configuration, with its position.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -100,8 +101,19 @@ pub struct Volume {
     pub meta_disk: Option<MetaDisk>,
     /// The options of the volume's own `disk` section.
     pub disk_options: Vec<Setting>,
+    /// What the volume's own section states, as opposed to what it inherits.
+    pub stated: Stated,
     /// The position of the volume's number, or of its first statement if it is implicit.
     pub span: Span,
+}
+
+/// The kinds of statement that a volume's section has.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Stated {
+    pub device: bool,
+    /// A `disk` statement or section.
+    pub disk: bool,
+    pub meta_disk: bool,
 }
 
 impl Volume {
@@ -116,6 +128,7 @@ impl Volume {
             disk: None,
             meta_disk: None,
             disk_options: Vec::new(),
+            stated: Stated::default(),
             span,
         }
     }
@@ -195,6 +208,10 @@ pub struct Host {
     pub names: Vec<Word>,
     /// The host's replication address.
     pub address: Option<Address>,
+    /// The address in the host's own section, which a `connection` section may override.
+    pub stated_address: Option<Address>,
+    /// DRBD 9's `node-id`. The protocol of DRBD 8.4 has no use for it.
+    pub node_id: Option<(u32, Span)>,
     /// The host's volumes, sorted by number.
     pub volumes: Vec<Volume>,
     /// The host's own `options` section.
@@ -243,11 +260,18 @@ pub struct Resource {
     pub volumes: Vec<Volume>,
     /// The host sections, in file order.
     pub hosts: Vec<Host>,
+    pub v9: Extensions,
     /// The position of the opening brace, which dumps show as "defined at".
     pub span: Span,
 }
 
 impl Resource {
+    /// Creates a resource without statements.
+    pub fn new(name: Word, span: Span) -> Self {
+        let (sections, v9): (Sections, Extensions) = Default::default();
+        Self { name, sections, volumes: Vec::new(), hosts: Vec::new(), v9, span }
+    }
+
     /// The host section that applies to `node`, if any.
     pub fn host(&self, node: &str) -> Option<&Host> {
         self.hosts.iter().find(|host| host.applies_to(node))
@@ -283,6 +307,9 @@ pub struct Config {
     pub common: Option<Sections>,
     /// The resources in file order.
     pub resources: Vec<Resource>,
+    /// The first statement that only DRBD 9 has. With one, the whole configuration is read as DRBD 9 reads it.
+    /// [`lower`](crate::v9::lower) resets it.
+    pub version_9: Option<Span>,
     /// Warnings about statements that are valid but probably unintended.
     pub warnings: Vec<Diagnostic>,
 }

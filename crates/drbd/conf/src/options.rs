@@ -88,11 +88,11 @@ pub struct OptionDef {
 }
 
 impl OptionDef {
-    const fn new(section: Section, name: &'static str, kind: Kind) -> Self {
+    pub(crate) const fn new(section: Section, name: &'static str, kind: Kind) -> Self {
         Self { name, section, kind, syncer_83: false, name_83: None, support: Support::Implemented }
     }
 
-    const fn no_effect(self, reason: &'static str) -> Self {
+    pub(crate) const fn no_effect(self, reason: &'static str) -> Self {
         Self { support: Support::NoEffect(reason), ..self }
     }
 
@@ -146,25 +146,13 @@ pub fn names(section: Section) -> impl Iterator<Item = &'static str> {
     of_section(section).map(|option| option.name)
 }
 
-/// Options that only DRBD 9 has, listed to give a better error than "unknown option".
+/// The options of DRBD 9 that are always refused, listed to give a better error than "unknown option".
 pub const ONLY_IN_9: &[&str] = &[
-    "allow-remote-read",
-    "auto-promote",
-    "auto-promote-timeout",
-    "bitmap",
     "block-size",
     "discard-granularity",
     "drbd8-api-compatibility",
     "load-balance-paths",
-    "max-io-depth",
-    "node-id",
-    "on-no-quorum",
-    "on-suspended-primary-outdated",
-    "peer-ack-delay",
-    "peer-ack-window",
     "peer-tiebreaker",
-    "quorum",
-    "quorum-minimum-redundancy",
     "rdma-ctrl-rcvbuf-size",
     "rdma-ctrl-sndbuf-size",
     "resync-without-replication",
@@ -173,9 +161,6 @@ pub const ONLY_IN_9: &[&str] = &[
     "tls-certificate",
     "tls-keyring",
     "tls-privkey",
-    "transport",
-    "twopc-retry-timeout",
-    "twopc-timeout",
 ];
 
 const fn number(min: u64, max: u64, default: u64, scale: Scale, unit: &'static str) -> Kind {

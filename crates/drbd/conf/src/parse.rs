@@ -4,7 +4,7 @@ mod includes;
 mod loading;
 mod tokens;
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::path::PathBuf;
 
 use conf::{Diagnostic, FileId, Files, Lexer, Sources, Span, TokenKind};
@@ -28,6 +28,10 @@ pub(super) struct Parser<'a> {
     previous: Span,
     include_stack: Vec<PathBuf>,
     pub(super) read_files: HashSet<PathBuf>,
+    /// The sections of each `template-file`, by the file's identity.
+    pub(super) templates: HashMap<PathBuf, Sections>,
+    /// The first statement that only DRBD 9 has.
+    pub(super) version_9: Option<Span>,
     /// Set when parsing leniently for analysis, which tolerates the syntax of other DRBD versions. It
     /// collects the syntax errors and unsupported statements.
     pub(super) tolerance: Option<Tolerance>,
@@ -36,6 +40,13 @@ pub(super) struct Parser<'a> {
     pub(super) global: Global,
     pub(super) common: Option<Sections>,
     pub(super) resources: Vec<Resource>,
+}
+
+/// The kind of section whose statements are being parsed.
+#[derive(Clone, Copy, Eq, PartialEq)]
+enum Scope {
+    Common,
+    Resource,
 }
 
 impl<'a> Parser<'a> {
@@ -48,6 +59,8 @@ impl<'a> Parser<'a> {
             previous: Span { file, start: 0, end: 0 },
             include_stack: vec![identity.clone()],
             read_files: HashSet::from([identity]),
+            templates: HashMap::new(),
+            version_9: None,
             tolerance: None,
             unique: Unique::default(),
             findings: Vec::new(),
@@ -146,23 +159,25 @@ impl<'a> Parser<'a> {
     fn common_section(&mut self, span: Span) -> Result<(), Diagnostic> {
         let once = self.unique.claim("section", "common", span);
         self.report(once);
+        self.common = Some(self.common_statements(span)?);
+        Ok(())
+    }
+
+    /// Parses `{ … }` after the keyword `common`.
+    fn common_statements(&mut self, span: Span) -> Result<Sections, Diagnostic> {
         self.expect('{')?;
-        let mut resource = Resource {
-            name: Word { text: "common".into(), span },
-            sections: Sections::default(),
-            volumes: Vec::new(),
-            hosts: Vec::new(),
-            span,
-        };
-        self.resource_statements(&mut resource)?;
+        // Each section may appear once in the configuration's `common`, and once in that of each template.
+        let outer: Unique = std::mem::take(&mut self.unique);
+        let mut resource: Resource = Resource::new(Word { text: "common".into(), span }, span);
+        let parsed: Result<(), Diagnostic> = self.resource_statements(&mut resource, Scope::Common);
+        self.unique = outer;
         for host in &resource.hosts {
             self.findings.push(
                 Diagnostic::error("a host section in the common section", host.span, "")
                     .help("move `on` into a resource section"),
             );
         }
-        self.common = Some(resource.sections);
-        Ok(())
+        parsed.map(|()| resource.sections)
     }
 
     fn resource(&mut self) -> Result<(), Diagnostic> {
@@ -175,16 +190,15 @@ impl<'a> Parser<'a> {
         };
         self.report(named);
         let span = self.expect('{')?;
-        let mut resource =
-            Resource { name, sections: Sections::default(), volumes: Vec::new(), hosts: Vec::new(), span };
-        self.resource_statements(&mut resource)?;
+        let mut resource: Resource = Resource::new(name, span);
+        self.resource_statements(&mut resource, Scope::Resource)?;
         self.claim_unsupported(&resource);
         self.resources.push(resource);
         Ok(())
     }
 
     /// Parses the body of a resource, including its closing brace.
-    fn resource_statements(&mut self, resource: &mut Resource) -> Result<(), Diagnostic> {
+    fn resource_statements(&mut self, resource: &mut Resource, scope: Scope) -> Result<(), Diagnostic> {
         const KNOWN: &[&str] = &[
             "protocol",
             "on",
@@ -200,6 +214,9 @@ impl<'a> Parser<'a> {
             "flexible-meta-disk",
             "floating",
             "stacked-on-top-of",
+            "connection",
+            "connection-mesh",
+            "template-file",
         ];
         loop {
             let token = self.keyword()?;
@@ -235,9 +252,14 @@ impl<'a> Parser<'a> {
                     self.value("the name of a host")?;
                     self.expect(';')?;
                 }
-                word @ ("connection" | "connection-mesh" | "peer-device-options" | "template-file") => {
-                    return Err(only_in_9(word, token.span));
+                "connection" | "connection-mesh" | "template-file" if scope == Scope::Common => {
+                    return Err(Diagnostic::error(format!("`{word}` in the common section"), token.span, "")
+                        .help("move it into a resource section"));
                 }
+                "connection" => self.connection(resource, token.span)?,
+                "connection-mesh" => self.mesh(resource, token.span)?,
+                "template-file" => self.template_file(resource, token.span)?,
+                "skip" => self.inner_skip(token.span)?,
                 _ => return Err(self.unknown(token, "keyword", KNOWN)),
             }
         }
@@ -249,8 +271,14 @@ impl<'a> Parser<'a> {
         self.report(once);
     }
 
+    /// Skips a `skip` block within a section, which only DRBD 9 allows.
+    pub(super) fn inner_skip(&mut self, span: Span) -> Result<(), Diagnostic> {
+        self.note_version_9(span);
+        self.skip()
+    }
+
     /// Skips a `skip [TEXT] { … }` block.
-    fn skip(&mut self) -> Result<(), Diagnostic> {
+    pub(super) fn skip(&mut self) -> Result<(), Diagnostic> {
         let begin = self.previous();
         if !self.peek().is('{') {
             self.value("`{`")?;
@@ -271,12 +299,6 @@ impl<'a> Parser<'a> {
         }
         Ok(())
     }
-}
-
-/// The diagnostic for a keyword that only DRBD 9 has.
-pub(super) fn only_in_9(word: &str, span: Span) -> Diagnostic {
-    Diagnostic::error(format!("`{word}` requires DRBD 9"), span, "")
-        .help("Lockstep implements DRBD 8.4: two nodes, each with an `on HOST { … }` section")
 }
 
 /// The diagnostic for a `proxy` section.

@@ -4,11 +4,11 @@ mod checks;
 
 use std::net::IpAddr;
 
-use conf::{Diagnostic, Span, Token, TokenKind};
+use conf::{Diagnostic, Span, Token};
 
 use super::model::{Address, Host, HostSelector, MetaDisk, Resource, Volume, Word};
 use super::options::Section;
-use super::parse::{Parser, only_in_9, proxy};
+use super::parse::{Parser, proxy};
 
 const MINOR_MAX: u32 = (1 << 20) - 1;
 
@@ -47,7 +47,7 @@ impl Parser<'_> {
         span: Span,
     ) -> Result<(), Diagnostic> {
         const KNOWN: &[&str] =
-            &["device", "disk", "address", "meta-disk", "flexible-meta-disk", "volume", "options"];
+            &["device", "disk", "address", "meta-disk", "flexible-meta-disk", "volume", "options", "node-id"];
         for name in &names {
             let key = format!("{}: on {}", resource.name.text, name.text);
             let once = self.unique.claim("host section", &key, name.span);
@@ -55,7 +55,17 @@ impl Parser<'_> {
         }
         let span = span.to(names.last().map_or(span, |name| name.span));
         let is_stacked = matches!(selector, HostSelector::StackedOn(_));
-        let mut host = Host { selector, names, address, volumes: Vec::new(), options: Vec::new(), span };
+        let stated_address: Option<Address> = address.clone();
+        let mut host = Host {
+            selector,
+            names,
+            address,
+            stated_address,
+            node_id: None,
+            volumes: Vec::new(),
+            options: Vec::new(),
+            span,
+        };
         if host.selector == HostSelector::Floating && self.peek().is(';') {
             self.next();
             resource.hosts.push(host);
@@ -89,7 +99,7 @@ impl Parser<'_> {
                                 .also(first.span, "first given here"),
                         );
                     }
-                    host.address = Some(address);
+                    (host.address, host.stated_address) = (Some(address.clone()), Some(address));
                     self.expect(';')?;
                 }
                 "options" => {
@@ -101,7 +111,8 @@ impl Parser<'_> {
                     self.volume_statement(volume, token)?;
                 }
                 "proxy" => return Err(proxy(token.span)),
-                "node-id" => return Err(only_in_9("node-id", token.span)),
+                "node-id" => self.node_id(&resource.name.text, &mut host, token.span)?,
+                "skip" => self.inner_skip(token.span)?,
                 "alternate-link-address" => {
                     return Err(Diagnostic::error(
                         "`alternate-link-address` is not supported",
@@ -130,6 +141,7 @@ impl Parser<'_> {
                 "disk" | "device" | "meta-disk" | "flexible-meta-disk" => {
                     self.volume_statement(&mut volume, token)?;
                 }
+                "skip" => self.inner_skip(token.span)?,
                 _ => return Err(self.unknown(token, "keyword", KNOWN)),
             }
         }
@@ -165,6 +177,11 @@ impl Parser<'_> {
     /// Parses a `device`, `disk`, `meta-disk` or `flexible-meta-disk` statement whose keyword is `token`.
     pub(super) fn volume_statement(&mut self, volume: &mut Volume, token: Token) -> Result<(), Diagnostic> {
         let keyword = self.sources.slice(token.span).to_owned();
+        *match keyword.as_str() {
+            "disk" => &mut volume.stated.disk,
+            "device" => &mut volume.stated.device,
+            _ => &mut volume.stated.meta_disk,
+        } = true;
         let twice = match keyword.as_str() {
             "disk" if self.peek().is('{') => {
                 self.next();
@@ -193,8 +210,7 @@ impl Parser<'_> {
     }
 
     fn device(&mut self, volume: &mut Volume) -> Result<(), Diagnostic> {
-        if self.peek_is("minor") {
-            self.next();
+        if self.accept("minor") {
             volume.minor = Some(self.integer("minor", 0, MINOR_MAX)?);
             return Ok(());
         }
@@ -214,8 +230,7 @@ impl Parser<'_> {
         };
         let named = rest.parse::<u32>().ok().filter(|&minor| minor <= MINOR_MAX);
         let span = device.span;
-        if self.peek_is("minor") {
-            self.next();
+        if self.accept("minor") {
             let (minor, minor_span) = self.integer("minor", 0, MINOR_MAX)?;
             if named.is_some_and(|named| named != minor) || (named.is_none() && !rest.starts_with('_')) {
                 self.findings.push(
@@ -242,11 +257,6 @@ impl Parser<'_> {
         Ok(())
     }
 
-    fn peek_is(&self, word: &str) -> bool {
-        let token = self.peek();
-        token.kind == TokenKind::Word && self.sources.slice(token.span) == word
-    }
-
     fn meta_disk(&mut self, is_flexible: bool) -> Result<MetaDisk, Diagnostic> {
         let device = self.value("`internal` or the path of a device")?;
         if device.text == "internal" {
@@ -262,7 +272,7 @@ impl Parser<'_> {
     }
 
     /// Parses `[ipv4] A.B.C.D:PORT` or `ipv6 [ADDRESS]:PORT`, without the semicolon.
-    fn address(&mut self) -> Result<Address, Diagnostic> {
+    pub(super) fn address(&mut self) -> Result<Address, Diagnostic> {
         const FORM: &str = "write `address 192.0.2.1:7788;` or `address ipv6 [2001:db8::1]:7788;`";
         const OTHER_FAMILIES: [&str; 3] = ["sdp", "ssocks", "sci"];
         let is_other = OTHER_FAMILIES.iter().any(|family| self.peek_is(family));

@@ -6,7 +6,8 @@ use super::model::{Resource, Setting, Word};
 use super::options::{self, Kind, ONLY_IN_9, OptionDef, Section};
 use super::parse::{Parser, known_text};
 use super::survey::is_valid_elsewhere;
-use super::value;
+use super::v9::options::Option9;
+use super::{v9, value};
 
 impl Parser<'_> {
     /// Parses an option section such as `net { … }` after its keyword.
@@ -102,8 +103,15 @@ impl Parser<'_> {
         }
         let word = &self.sources.slice(token.span).to_owned();
         // DRBD 9 moved `fencing` from the `disk` section to `net`.
-        let is_moved = section == Section::Net && word == "fencing" && self.tolerates(token.span);
-        let section = if is_moved { Section::Disk } else { section };
+        if let (Section::Net, Some(option)) = (section, options::find(Section::Disk, word))
+            && option.name == "fencing"
+        {
+            self.note_version_9(token.span);
+            return self.setting_of(option, token.span);
+        }
+        if let Some(option) = v9::options::find(word).filter(|option| option.definition.section == section) {
+            return self.setting_of_version_9(option, token.span);
+        }
         if let Some(option) = options::find_negated(section, word) {
             return Ok(Some(Setting { option, value: "no".into(), span: token.span, in_syncer: false }));
         }
@@ -116,6 +124,21 @@ impl Parser<'_> {
             }
             None => Err(unknown_option(section, word, token.span)),
         }
+    }
+
+    fn setting_of_version_9(
+        &mut self,
+        option: &'static Option9,
+        name: Span,
+    ) -> Result<Option<Setting>, Diagnostic> {
+        self.note_version_9(name);
+        let Some(setting) = self.setting_of(&option.definition, name)? else { return Ok(None) };
+        let Some(missing) = option.missing_for(&setting.value) else { return Ok(Some(setting)) };
+        if !self.tolerates(setting.span) {
+            let message: String = format!("`{} {}` is not supported", setting.option.name, setting.value);
+            self.findings.push(Diagnostic::error(message, setting.span, "").help(missing));
+        }
+        Ok(None)
     }
 
     fn setting_of(&mut self, option: &'static OptionDef, name: Span) -> Result<Option<Setting>, Diagnostic> {
@@ -167,7 +190,9 @@ fn unknown_option(section: Section, word: &str, span: Span) -> Diagnostic {
     let error = |label: &str| {
         Diagnostic::error(format!("unknown option `{word}` in the {} section", section.name()), span, label)
     };
-    if let Some(elsewhere) = options::find_anywhere(word) {
+    if let Some(elsewhere) =
+        options::find_anywhere(word).or_else(|| Some(&v9::options::find(word)?.definition))
+    {
         let right = elsewhere.section.name();
         return error("").help(format!("`{}` is an option of the {right} section", elsewhere.name));
     }
@@ -175,7 +200,7 @@ fn unknown_option(section: Section, word: &str, span: Span) -> Diagnostic {
         return error("").help(format!("did you mean `{near}`?"));
     }
     if ONLY_IN_9.contains(&word) {
-        return error("").help("this is an option of DRBD 9, and Lockstep implements 8.4: remove it");
+        return error("").help("this option of DRBD 9 is not implemented: remove it");
     }
     let known: Vec<_> = options::names(section).collect();
     error("").help(format!("the {} section has {}", section.name(), known_text(&known)))

@@ -3,7 +3,7 @@
 use support::Risk::Unsafe;
 use support::Support::{self, Implemented, NoEffect, Unsupported};
 
-use crate::options;
+use crate::{options, v9};
 
 /// The drbd.conf keywords that are not options, grouped by how far Lockstep supports them. drbdadm refuses a
 /// file that has an unsupported one.
@@ -12,14 +12,16 @@ pub const STATEMENTS: &[(&[&str], Support)] = &[
     (&["global", "common", "resource", "include", "skip", "on", "floating", "stacked-on-top-of", "volume", "device", "disk",
        "meta-disk", "flexible-meta-disk", "address", "net", "syncer", "startup", "handlers", "options", "become-primary-on",
        "stacked-timeouts", "disable-ip-verification", "udev-always-use-vnr", "cmd-timeout-long"], Implemented),
+    (&["connection", "connection-mesh", "path", "host", "hosts", "port", "template-file"], Implemented),
+    (&["node-id"], NoEffect("two nodes need no numbers")),
     (&["usage-count"], NoEffect("Lockstep reports to no online counter")),
     (&["minor-count"], NoEffect("minors need no memory in advance")),
     (&["dialog-refresh"], NoEffect("it paces the dialog at boot")),
     (&["cmd-timeout-short", "cmd-timeout-medium"], NoEffect("they limit drbdsetup and drbdmeta, which drbdadm does not run as programs")),
     (&["ignore-on"], NoEffect("drbdadm 8.4 ignores it, too")),
-    (&["proxy", "outside-address"], Unsupported(Unsafe, "DRBD Proxy is a separate product")),
+    (&["proxy", "via", "outside-address"], Unsupported(Unsafe, "DRBD Proxy is a separate product")),
     (&["alternate-link-address"], Unsupported(Unsafe, "a connection has one path")),
-    (&["connection", "connection-mesh", "peer-device-options", "template-file", "disconnected", "quorum-lost"], ONLY_IN_9),
+    (&["peer-device-options", "disconnected"], ONLY_IN_9),
     (options::ONLY_IN_9, ONLY_IN_9),
 ];
 
@@ -27,7 +29,10 @@ const ONLY_IN_9: Support = Unsupported(Unsafe, "it belongs to DRBD 9, and Lockst
 
 /// The level of support for a statement or option of any DRBD version, or `None` for an unknown word.
 pub fn class(keyword: &str) -> Option<Support> {
-    let option = || options::find_anywhere(keyword.strip_prefix("no-").unwrap_or(keyword));
+    let option = || {
+        options::find_anywhere(keyword.strip_prefix("no-").unwrap_or(keyword))
+            .or_else(|| Some(&v9::options::find(keyword)?.definition))
+    };
     let statement = STATEMENTS.iter().find(|(keywords, _)| keywords.contains(&keyword));
     let version_check = keyword.starts_with("require-drbd-module-version").then_some(ONLY_IN_9);
     statement.map(|(_, support)| *support).or_else(|| Some(option()?.support)).or(version_check)

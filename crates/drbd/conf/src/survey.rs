@@ -63,10 +63,12 @@ pub fn survey(files: &dyn Files) -> Result<Survey, ReadError> {
     parser.tolerance = Some(Tolerance::default());
     parser.file();
     parser.finish();
-    let Parser { global, common, resources, findings, tolerance, read_files: included, .. } = parser;
+    let Parser { global, common, resources, findings, tolerance, read_files, templates, version_9, .. } =
+        parser;
+    let included: HashSet<PathBuf> = read_files.into_iter().chain(templates.into_keys()).collect();
     let Tolerance { syntax_errors, unsupported } = tolerance.unwrap_or_default();
     let (warnings, errors) = findings.into_iter().partition(Diagnostic::is_warning);
-    let config = Config { sources, global, common, resources, warnings };
+    let config = Config { sources, global, common, resources, version_9, warnings };
     Ok(Survey { config, syntax_errors, errors, unsupported, included })
 }
 
@@ -91,6 +93,13 @@ impl Parser<'_> {
         true
     }
 
+    /// Like `tolerates`, for a statement of a resource that has been parsed already.
+    pub(super) fn tolerates_in(&mut self, resource: &Resource, span: Span) -> bool {
+        let Some(tolerance) = &mut self.tolerance else { return false };
+        tolerance.unsupported.push(Unsupported { resource: Some(resource.name.text.clone()), span });
+        true
+    }
+
     /// Consumes the first token of the next statement. When parsing leniently for analysis (a survey), it
     /// first skips any unsupported statements.
     pub(super) fn keyword(&mut self) -> Result<Token, Diagnostic> {
@@ -99,18 +108,16 @@ impl Parser<'_> {
             let word = self.sources.slice(token.span);
             let is_unsupported =
                 self.tolerance.is_some() && matches!(statements::class(word), Some(Support::Unsupported(..)));
-            if self.tolerance.is_none() || !(is_unsupported || word == "skip") {
+            if !is_unsupported {
                 return Ok(token);
             }
             let end = self.skip_statement()?;
-            if is_unsupported {
-                self.tolerates(token.span.to(end));
-            }
+            self.tolerates(token.span.to(end));
         }
     }
 
     /// Consumes tokens through the `;` or `}` that ends the current statement.
-    fn skip_statement(&mut self) -> Result<Span, Diagnostic> {
+    pub(super) fn skip_statement(&mut self) -> Result<Span, Diagnostic> {
         let mut depth = 0_usize;
         loop {
             let token = self.next();

@@ -91,6 +91,8 @@ fn run(cli: &Cli) -> Result<u8, u8> {
     let node = node_name();
     if !cli.verb.is_dump() || cli.dry_run || cli.verbose {
         effective::expand(&mut config);
+    } else if cli.verb == Verb::DumpXml {
+        drbd_conf::v9::lower(&mut config);
     }
     check_consistency(&config, &node)?;
     if matches!(cli.verb, Verb::Attach | Verb::Connect) {

@@ -3,6 +3,7 @@
 use drbd_conf::option_help;
 use drbd_conf::options::{Kind, Section, of_section};
 use drbd_conf::statements::STATEMENTS;
+use drbd_conf::v9::options::OPTIONS_9;
 use support::Support;
 
 use super::page::{Block, Page};
@@ -10,7 +11,7 @@ use super::page::{Block, Page};
 pub fn write(page: &mut Page) {
     page.heading("Description");
     page.text(
-        "Lockstep reads /etc/drbd.conf in the syntax of DRBD 8.3 and 8.4. The sections below go into `common` or \
+        "Lockstep reads /etc/drbd.conf in the syntax of DRBD 8.3 and 8.4, and of DRBD 9 for two nodes. The sections below go into `common` or \
          into a `resource`, and `drbdadm adjust` applies changes. A minimal resource:\n\n\
          resource r0 {\n  device /dev/drbd0; disk /dev/vdb; meta-disk internal;\n  \
          on a { address 10.0.0.1:7788; }\n  on b { address 10.0.0.2:7788; }\n}",
@@ -32,6 +33,14 @@ pub fn write(page: &mut Page) {
             };
             page.define(format!("{} {values}", option.name), text);
         }
+    }
+    page.heading("Options of DRBD 9");
+    page.text("`fencing` may also stand in the `net` section.");
+    for option in OPTIONS_9 {
+        page.define(
+            format!("{} ({})", option.definition.name, option.definition.section.name()),
+            option.describe(),
+        );
     }
     page.heading("Other keywords");
     page.text("A file with an unknown or unsupported keyword is refused. `options` in a host section is ignored, as by drbdadm 8.4.");

@@ -2,7 +2,7 @@
 
 pub mod daemon;
 pub mod dlm_controld;
-mod drbd;
+pub mod drbd;
 mod fencing;
 mod firewall;
 pub mod gfs2_limits;

@@ -1,11 +1,12 @@
-//! Parses `include` statements and the files that they name.
+//! Parses `include` and `template-file` statements, and the files that they name.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use conf::{Diagnostic, Lexer, Span};
+use conf::{Diagnostic, FileId, Lexer, Span, Token, TokenKind};
 
 use super::Parser;
-use crate::model::Word;
+use crate::model::{Resource, Sections, Word};
+use crate::v9::model::Template;
 
 /// Maximum nesting depth of includes, as in drbdadm.
 const INCLUDE_DEPTH_MAX: usize = 10;
@@ -47,6 +48,41 @@ impl Parser<'_> {
             self.include_file(&path, &pattern, wild);
         }
         Ok(())
+    }
+
+    /// Parses `template-file FILE;` after its keyword.
+    pub(super) fn template_file(&mut self, resource: &mut Resource, span: Span) -> Result<(), Diagnostic> {
+        self.note_version_9(span);
+        self.check_once(resource, "template-file statement", span);
+        let name: Word = self.value("a file name")?;
+        self.expect(';')?;
+        let path: PathBuf = self.sources.path(span.file).with_file_name("").join(&name.text);
+        let identity: PathBuf = self.files.identity(&path);
+        if !self.templates.contains_key(&identity) {
+            let file: FileId = self
+                .sources
+                .read(self.files, &path)
+                .map_err(|fault| Diagnostic::error(fault.to_string(), name.span, ""))?;
+            let outer: (Lexer, Span) = (self.lexer, self.previous);
+            (self.lexer, self.previous) = (Lexer::new(file), Span { file, start: 0, end: 0 });
+            let sections: Result<Sections, Diagnostic> = self.template_sections();
+            (self.lexer, self.previous) = outer;
+            self.templates.insert(identity.clone(), sections?);
+        }
+        resource.v9.template = Some(Template { path, sections: self.templates[&identity].clone() });
+        Ok(())
+    }
+
+    fn template_sections(&mut self) -> Result<Sections, Diagnostic> {
+        let token: Token = self.peek();
+        if !self.accept("common") {
+            return Err(self.unexpected(token, "`common`, the only section of a template"));
+        }
+        let sections: Sections = self.common_statements(token.span)?;
+        match self.next() {
+            Token { kind: TokenKind::End, .. } => Ok(sections),
+            token => Err(self.unexpected(token, "the end of the template")),
+        }
     }
 
     fn include_file(&mut self, path: &Path, pattern: &Word, wild: bool) {

@@ -106,9 +106,9 @@ fn load_with(
         parser.second_file(also);
     }
     parser.finish();
-    let Parser { global, common, resources, findings, .. } = parser;
+    let Parser { global, common, resources, findings, version_9, .. } = parser;
     if findings.iter().all(Diagnostic::is_warning) {
-        Ok(Config { sources, global, common, resources, warnings: findings })
+        Ok(Config { sources, global, common, resources, version_9, warnings: findings })
     } else {
         Err(Invalid { sources, findings })
     }

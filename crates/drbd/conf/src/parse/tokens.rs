@@ -17,6 +17,20 @@ impl Parser<'_> {
         self.lexer.peek(self.sources)
     }
 
+    /// Consumes the next token if it is the keyword `word`.
+    pub(crate) fn accept(&mut self, word: &str) -> bool {
+        let is_next: bool = self.peek_is(word);
+        if is_next {
+            self.next();
+        }
+        is_next
+    }
+
+    pub(crate) fn peek_is(&self, word: &str) -> bool {
+        let token: Token = self.peek();
+        token.kind == TokenKind::Word && self.sources.slice(token.span) == word
+    }
+
     /// Consumes raw text up to `delimiter` or the end of the line, without tokenizing it.
     pub(crate) fn raw_until(&mut self, delimiter: char) -> Span {
         let span = self.lexer.take_raw(self.sources, delimiter);

@@ -16,10 +16,15 @@ impl Parser<'_> {
             }
         }
         self.resolve_stacked(&mut resources);
+        if self.version_9.is_some() {
+            resources.iter_mut().for_each(|resource| self.resolve_version_9(resource));
+            self.drop_become_primary(&mut resources);
+        }
+        let has_errors: bool = !self.findings.iter().all(Diagnostic::is_warning);
         for resource in &resources {
             for host in &resource.hosts {
-                // DRBD 9 can define addresses in connections and volumes in templates, which a survey skips.
-                if !self.has_unsupported(resource) {
+                // The addresses may be in connections that were refused.
+                if !self.has_unsupported(resource) && (!has_errors || resource.v9.connections.is_empty()) {
                     self.check_complete(resource, host);
                 }
                 self.check_unique(host);

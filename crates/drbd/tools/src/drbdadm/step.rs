@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use drbd_api::admin::ConnectParams;
-use drbd_conf::effective;
 use drbd_conf::model::{Host, MetaDisk, Resource, Setting, Volume};
+use drbd_conf::{effective, v9};
 
 use super::setup_option::{SetupOption, shown_value};
 use drbd_format::meta::Placement;
@@ -263,7 +263,9 @@ impl<'c> Step<'c> {
         let mut words = vec![program.to_owned()];
         let mut push = |parts: &[&str]| words.extend(parts.iter().map(|&part| part.to_owned()));
         let option_words = |settings: &[Setting]| -> Vec<String> {
-            settings.iter().map(|setting| option_word(setting, node)).collect()
+            // drbdsetup has no options of DRBD 9, whose accepted values change nothing.
+            let known = settings.iter().filter(|setting| v9::options::find(setting.option.name).is_none());
+            known.map(|setting| option_word(setting, node)).collect()
         };
         match self {
             Self::NewResource(resource) => {

@@ -6,3 +6,4 @@ mod meta;
 mod meta_moves;
 mod programs;
 mod rate;
+mod version_9;

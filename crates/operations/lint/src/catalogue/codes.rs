@@ -25,6 +25,10 @@ codes! {
         "Reported with `--takeover`: the kernel is too old, FUSE or loop devices are missing, or the cluster's key or \
          watchdog is."
         "provide what the finding names";
+    DrbdVersion9 "drbd-version-9" Warning "The DRBD configuration is written for DRBD 9"
+        "Reported with `--takeover`. Lockstep reads this syntax, but has the meta-data and the protocol of DRBD 8.4, and no \
+         automatic promotion. Handlers for DRBD 9, such as crm-fence-peer.9.sh, do not work."
+        "if DRBD 9 has run here, stop both nodes and convert the meta-data with `drbdadm create-md`";
     TakeoverLimit "takeover-limit" Warning "GFS2 can be taken over, but loses something that the kernel's offers"
         "Reported with `--takeover`. Lockstep's GFS2 is a FUSE file system. It needs a recent kernel for shared mappings and \
          to survive a crash, SELinux gives all its files one label, and NFS cannot export it reliably. Lint goes by the \

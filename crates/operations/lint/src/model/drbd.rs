@@ -23,9 +23,11 @@ pub struct Resource {
     /// The DRBD resource's options by name, including options that only DRBD 9 has. The value of
     /// `shared-secret` is left out.
     options: BTreeMap<String, Value>,
-    /// False if the DRBD resource may have options that lint has not read, from a DRBD 9 template file or
-    /// `connection` section.
+    /// False if the DRBD resource may have options that lint has not read, from the connections between more than two
+    /// nodes.
     pub is_complete: bool,
+    /// The configuration's first statement that only DRBD 9 has.
+    pub version_9: Option<Location>,
 }
 
 pub struct Host {
@@ -86,8 +88,9 @@ pub fn read(root: &Root, report: &mut Report) -> Vec<Resource> {
             return Vec::new();
         }
     };
+    let version_9: Option<Span> = survey.config.version_9;
     effective::expand(&mut survey.config);
-    let reader = Reader { root, survey: &survey };
+    let reader = Reader { root, survey: &survey, version_9 };
     survey.syntax_errors.iter().for_each(|error| reader.report(Code::Syntax, error, report));
     let resources = &survey.config.resources;
     let most = resources.iter().map(|resource| resource.hosts.len()).fold(resources.len(), usize::max);
@@ -110,6 +113,7 @@ pub fn read(root: &Root, report: &mut Report) -> Vec<Resource> {
 struct Reader<'a> {
     root: &'a Root,
     survey: &'a Survey,
+    version_9: Option<Span>,
 }
 
 impl Reader<'_> {
@@ -149,7 +153,7 @@ impl Reader<'_> {
             keywords.sort_unstable();
             keywords.dedup();
             let reason = format!(
-                "Lockstep implements DRBD 8.4 and would not accept these as written here: {}",
+                "Lockstep mirrors between two nodes as DRBD 8.4 does, and would not accept these as written here: {}",
                 text::list(keywords)
             );
             report.add(Code::Unsupported, &self.at(statements[0].span), reason);
@@ -163,11 +167,7 @@ impl Reader<'_> {
         let included: BTreeSet<_> = included.map(|document| document.file.clone()).collect();
         for path in self.root.glob("/etc/drbd.d/*") {
             let name = path.file_name().unwrap_or_default().to_string_lossy();
-
-            let is_template = || {
-                self.survey.unsupported.iter().any(|s| self.words(s.span).any(|word| word.ends_with(&*name)))
-            };
-            if !regex!(r"^[^.~]+(\.(conf|cfg|res|resource))?$").is_match(&name) || is_template() {
+            if !regex!(r"^[^.~]+(\.(conf|cfg|res|resource))?$").is_match(&name) {
                 continue;
             }
             let Some(document) = self.root.optional(&path).filter(|file| !included.contains(&file.file))
@@ -220,13 +220,14 @@ impl Reader<'_> {
         for statement in self.survey.unsupported.iter().filter(|s| s.resource.iter().all(|own| *own == name))
         {
             let words: Vec<_> = self.words(statement.span).collect();
-            is_complete &= !words.iter().any(|word| ["template-file", "net", "disk"].contains(word));
+            is_complete &= !words.iter().any(|word| ["net", "disk"].contains(word));
             if let [option, value] = words[..] {
                 set(option, value, statement.span);
             }
         }
         let hosts = resource.hosts.iter().map(|host| self.host(host)).collect();
-        Resource { name, at: self.at(resource.name.span), hosts, settings, options, is_complete }
+        let version_9: Option<Location> = self.version_9.map(|span| self.at(span));
+        Resource { name, at: self.at(resource.name.span), hosts, settings, options, is_complete, version_9 }
     }
 
     fn host(&self, host: &model::Host) -> Host {

@@ -278,6 +278,20 @@ fn rrp_mode_selects_sctp_and_a_second_link_does_not() {
     assert_eq!(controld_errors(&[corosync, ("etc/crm.conf", &controld_with("-r tcp"))]), [""; 0]);
 }
 
+#[test]
+fn the_syntax_of_drbd_9_gives_a_warning_unless_it_has_a_third_node() {
+    let (root, host) = site();
+    root.replace("drbd.conf", "\n on b", "\n connection-mesh { hosts a b; }\n on b");
+    let verdict = |root: &Scratch| {
+        let report = lint::check_takeover(&root.path(""), &Host::at(&host.path("")));
+        assert!(report.findings.iter().any(|finding| finding.code == Code::DrbdVersion9));
+        report.products.iter().any(|verdict| verdict.product == Product::Drbd && verdict.can_be_taken_over)
+    };
+    assert!(verdict(&root));
+    root.replace("drbd.conf", "hosts a b; }", "hosts a b c; }\n on c { node-id 2; }");
+    assert!(!verdict(&root));
+}
+
 /// The warnings about GFS2's limits for a site with more files, on a host with `kernel` and SELinux's `enforce`.
 fn limits(kernel: &str, enforce: &str, files: &[(&str, &str)]) -> Vec<String> {
     let (mut root, mut host) = site();
