@@ -2,8 +2,9 @@
 
 use std::fmt;
 
-use miette::{GraphicalReportHandler, GraphicalTheme, LabeledSpan, NamedSource, Severity, SourceCode};
+use miette::{GraphicalReportHandler, GraphicalTheme, LabeledSpan, Severity, SourceCode};
 
+use crate::excerpt::Excerpts;
 use crate::sources::{Sources, Span};
 
 /// An error or warning about a configuration: a message, its position, related positions and advice.
@@ -96,12 +97,9 @@ impl Diagnostic {
         trimmed
     }
 
-    fn report(&self, sources: &Sources) -> Report {
+    fn report<'a>(&self, sources: &'a Sources) -> Report<'a> {
         let content = &self.content;
-        let named = |span: Span| {
-            let path = sources.path(span.file).display().to_string();
-            NamedSource::new(path, sources.shown(span.file))
-        };
+        let named = |span: Span| Excerpts::new(sources, span.file);
         let mut labels = Vec::new();
         let mut related = Vec::new();
         for (number, (span, label)) in content.place.iter().chain(&content.others).enumerate() {
@@ -136,24 +134,24 @@ impl Diagnostic {
 
 /// A [`Diagnostic`] bundled with its source text, as miette requires.
 #[derive(Debug)]
-struct Report {
+struct Report<'a> {
     message: String,
     severity: Severity,
-    source: Option<NamedSource<String>>,
+    source: Option<Excerpts<'a>>,
     labels: Vec<LabeledSpan>,
     help: Option<String>,
-    related: Vec<Report>,
+    related: Vec<Self>,
 }
 
-impl fmt::Display for Report {
+impl fmt::Display for Report<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.message)
     }
 }
 
-impl std::error::Error for Report {}
+impl std::error::Error for Report<'_> {}
 
-impl miette::Diagnostic for Report {
+impl miette::Diagnostic for Report<'_> {
     fn severity(&self) -> Option<Severity> {
         Some(self.severity)
     }

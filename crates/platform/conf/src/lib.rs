@@ -7,6 +7,7 @@
 #![forbid(unsafe_code)]
 
 mod diagnostic;
+mod excerpt;
 mod files;
 pub mod include;
 mod lexer;

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 
 use crate::Files;
 
@@ -55,6 +56,8 @@ struct Source {
     text: String,
     /// The byte offset at which each line of the file starts, except for the first line.
     line_starts: Vec<usize>,
+    /// The text with its secrets masked, once a diagnostic has needed it.
+    masked: OnceLock<String>,
 }
 
 /// The files of a configuration, in the order in which they were read.
@@ -89,13 +92,24 @@ impl Sources {
     /// Masks the value after every occurrence of `word` in rendered diagnostics.
     pub fn hide_values_of(&mut self, word: &'static str) {
         self.hidden = Some(word);
+        self.files.iter_mut().for_each(|source| source.masked = OnceLock::new());
     }
 
     /// A configuration file's text for display in diagnostics, with secrets (see [`Self::hide_values_of`])
     /// replaced by `*`. Byte offsets are unchanged.
-    pub fn shown(&self, file: FileId) -> String {
-        let mut rest = self.text(file);
-        let Some(word) = self.hidden else { return rest.to_owned() };
+    pub fn shown(&self, file: FileId) -> &str {
+        let Source { text, masked, .. } = &self.files[file.0 as usize];
+        self.hidden.map_or(text, |word| masked.get_or_init(|| Self::mask(text, word)))
+    }
+
+    /// The 0-based number and the offset of the line that is up to `lines` lines above the byte `offset`.
+    pub(crate) fn line_before(&self, file: FileId, offset: usize, lines: usize) -> (usize, usize) {
+        let line_starts: &[usize] = &self.files[file.0 as usize].line_starts;
+        let line: usize = line_starts.partition_point(|&start| start <= offset).saturating_sub(lines);
+        (line, line.checked_sub(1).map_or(0, |previous| line_starts[previous]))
+    }
+
+    fn mask(mut rest: &str, word: &str) -> String {
         let mut shown = String::with_capacity(rest.len());
         while let Some(at) = rest.find(word) {
             let (head, tail) = rest.split_at(at + word.len());
@@ -119,7 +133,7 @@ impl Sources {
         }
         let id = FileId(self.files.len() as u32);
         let line_starts = text.match_indices('\n').map(|(newline, _)| newline + 1).collect();
-        self.files.push(Source { path: path.into(), text, line_starts });
+        self.files.push(Source { path: path.into(), text, line_starts, masked: OnceLock::new() });
         Ok(id)
     }
 
