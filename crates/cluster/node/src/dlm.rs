@@ -9,6 +9,7 @@ mod clients;
 mod controld;
 mod lowcomms;
 mod protocol;
+mod reachability;
 mod report;
 mod send_queue;
 
@@ -389,6 +390,7 @@ impl DlmService {
                 .filter(|node| !state.send_connections.contains_key(node))
                 .collect::<Vec<_>>();
             unreachable.into_iter().for_each(|node| self.connect(&mut state, node));
+            self.watch_peers(&mut state);
             report::publish(&state.manager);
             self.publish_reports(&mut state);
         }

@@ -30,6 +30,7 @@ pub struct ClusterInfo {
     /// This node's address on Corosync's first link.
     pub address: IpAddr,
     pub token: Duration,
+    pub consensus: Duration,
     pub options: Options,
 }
 
@@ -45,10 +46,14 @@ impl ClusterInfo {
         let ids =
             (0..MEMBERS_MAX).map_while(|index| number(&format!("nodelist.node.{index}.nodeid")).transpose());
         let nodes: Vec<NodeId> = ids.collect::<Result<_, _>>()?;
+        let token: Duration =
+            Duration::from_millis(number("runtime.config.totem.token")?.map_or(TOKEN_MS, u64::from));
         Ok(Self {
             name: text("totem.cluster_name")?.ok_or(ClusterInfoError::NoName)?,
             address: *addresses.first().ok_or(ClusterInfoError::NoAddress)?,
-            token: Duration::from_millis(number("runtime.config.totem.token")?.map_or(TOKEN_MS, u64::from)),
+            token,
+            consensus: number("runtime.config.totem.consensus")?
+                .map_or(token * 6 / 5, |ms| Duration::from_millis(ms.into())),
             options: Options {
                 me,
                 is_two_node: nodes.len() == 2 && number("quorum.two_node")?.is_some_and(|value| value != 0),
