@@ -59,10 +59,14 @@ pub fn join(table: &str, waits: Option<&dyn Fn(&str)>) -> Result<(Arc<LockDlm>, 
 }
 
 /// Keeps other nodes from mounting until this process exits, for a `lock_nolock` mount. Does nothing if this node
-/// cannot join the lockspace.
+/// has no lock manager in the file system's cluster.
 pub fn exclude_others(table: &str) -> Result<(), JoinError> {
-    let is_refused: bool = join(table, None).is_ok_and(|(dlm, _)| dlm.exclude_other_nodes() == Ok(false));
-    if is_refused { Err(JoinError::MountedByOthers) } else { Ok(()) }
+    match join(table, None) {
+        Ok((dlm, _)) if dlm.exclude_other_nodes() == Ok(false) => Err(JoinError::MountedByOthers),
+        // An incompatible member has the file system mounted too.
+        Err(refusal @ JoinError::Lockspace(gfs2_fs::JoinError::Refused(_))) => Err(refusal),
+        _ => Ok(()),
+    }
 }
 
 /// The cluster's name and whether this node has quorum, from the cluster daemon or else from `dlm_controld`.

@@ -22,14 +22,30 @@ const LOCK: u64 = 1;
 
 pub enum LiveLock {
     Free,
+    /// A node holds the lock, or has the lockspace while that cannot grant locks.
     Held,
+    /// The lock manager has refused the lockspace for this reason, such as a member that it cannot work with.
+    Refused(String),
     /// No lock manager of the file system's cluster runs here, or it cannot grant locks now.
     Unknown,
 }
 
 /// Examines the live lock of the file system with the lock table `CLUSTER:NAME`.
 pub fn probe(table: &str) -> LiveLock {
-    let Some(mut stream) = join(table) else { return LiveLock::Unknown };
+    let Some((cluster, name)) = table.split_once(':') else { return LiveLock::Unknown };
+    let Some(mut stream) = connect_to_lock_manager(cluster) else { return LiveLock::Unknown };
+    let joined: Option<Result<(), String>> =
+        call(&mut stream, &ClientRequest::Join(name.to_owned()), |event| match event {
+            ClientEvent::Joined { .. } => Some(Ok(())),
+            ClientEvent::Refused(why) => Some(Err(why)),
+            _ => None,
+        });
+    match joined {
+        Some(Ok(())) => {}
+        Some(Err(why)) => return LiveLock::Refused(why),
+        None if has_other_members(name) == Some(true) => return LiveLock::Held,
+        None => return LiveLock::Unknown,
+    }
     let deadline: Instant = Instant::now() + RELEASE_TIMEOUT;
     let request: ClientRequest = ClientRequest::Lock {
         lock: LOCK,
@@ -54,12 +70,25 @@ pub fn probe(table: &str) -> LiveLock {
     LiveLock::Free
 }
 
+fn connect(socket: PathBuf) -> Option<Client> {
+    let mut daemon: Client = Client::connect(&socket, ANSWER_TIMEOUT).ok()?;
+    daemon.set_answer_timeout(Some(ANSWER_TIMEOUT)).ok().map(|()| daemon)
+}
+
+/// Whether the lockspace that this node is joining has been started with another node.
+fn has_other_members(name: &str) -> Option<bool> {
+    match connect(cluster_conf::dlm_admin_socket())?.call(&admin::Request::Status).ok()? {
+        admin::Reply::Status(lockspaces) => {
+            let status: admin::LockspaceStatus =
+                lockspaces?.into_iter().find(|status| status.name == name)?;
+            Some(status.report.is_started && status.report.members.len() > 1)
+        }
+        _ => None,
+    }
+}
+
 /// The name of this node's cluster if it has quorum, from the cluster daemon or else from `dlm_controld`.
 fn quorate_cluster() -> Option<String> {
-    let connect = |socket: PathBuf| {
-        let mut daemon: Client = Client::connect(&socket, ANSWER_TIMEOUT).ok()?;
-        daemon.set_answer_timeout(Some(ANSWER_TIMEOUT)).ok().map(|()| daemon)
-    };
     if let Some(mut daemon) = connect(cluster_conf::socket()) {
         return match daemon.call(&membership::Request::Status).ok()? {
             membership::Reply::Status(status) => status.write_lease_ms.map(|_| status.cluster),
@@ -72,15 +101,11 @@ fn quorate_cluster() -> Option<String> {
     }
 }
 
-fn join(table: &str) -> Option<UnixStream> {
-    let (cluster, name) = table.split_once(':')?;
+fn connect_to_lock_manager(cluster: &str) -> Option<UnixStream> {
     quorate_cluster().filter(|own| own == cluster)?;
-    let mut stream: UnixStream =
+    let stream: UnixStream =
         Client::connect(&cluster_conf::dlm_client_socket(), ANSWER_TIMEOUT).ok()?.into_stream();
     stream.set_read_timeout(Some(ANSWER_TIMEOUT)).ok()?;
-    call(&mut stream, &ClientRequest::Join(name.to_owned()), |event| {
-        matches!(event, ClientEvent::Joined { .. }).then_some(())
-    })?;
     Some(stream)
 }
 
@@ -101,13 +126,11 @@ fn call<T>(
     let deadline: Instant = Instant::now() + ANSWER_TIMEOUT;
     while Instant::now() < deadline {
         let bytes: Vec<u8> = frame::receive(stream, "DLM event", Some(ANSWER_TIMEOUT)).ok()?;
-        match frame::decode("DLM event", &bytes).ok()? {
-            ClientEvent::Refused(_) => break,
-            event => {
-                if let Some(found) = answer(event) {
-                    return Some(found);
-                }
-            }
+        let event: ClientEvent = frame::decode("DLM event", &bytes).ok()?;
+        let is_last: bool = matches!(event, ClientEvent::Refused(_));
+        let found: Option<T> = answer(event);
+        if found.is_some() || is_last {
+            return found;
         }
     }
     None

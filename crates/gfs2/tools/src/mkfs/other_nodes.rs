@@ -36,6 +36,12 @@ pub fn check(device: &FileDevice, path: &Path) -> Result<(), Exit> {
                 "this device is a copy of it",
             );
         }
+        LiveLock::Refused(why) => {
+            return refuse(
+                format!("another node seems to have {table} mounted; its lockspace cannot be joined: {why}"),
+                "no node has this device mounted",
+            );
+        }
         LiveLock::Unknown => {}
     }
     let Some(journal) = journals::first_dirty(&reader) else { return Ok(()) };
