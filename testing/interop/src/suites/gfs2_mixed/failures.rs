@@ -4,7 +4,7 @@ use std::fs;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use tree::churn::check_survival;
 use tree::manifest::Manifest;
 
@@ -100,6 +100,18 @@ fn fails_under_load(
 /// Node 1 loses power, and so does the node that starts to replay its journal. The third has no quorum until
 /// node 1 is back. Then these two must recover both journals.
 pub fn second_cut(cluster: &mut Cluster) -> anyhow::Result<()> {
+    const ATTEMPTS: usize = 6;
+    for _ in 0..ATTEMPTS {
+        if cut_twice(cluster)? {
+            return Ok(());
+        }
+        cluster.finish()?;
+    }
+    bail!("the second power cut has missed the recovery {ATTEMPTS} times")
+}
+
+/// One attempt of [`second_cut`]. Returns whether the second cut came after the recovery's start and before its end.
+fn cut_twice(cluster: &mut Cluster) -> anyhow::Result<bool> {
     cluster.format_and_mount()?;
     let implementation = cluster.node(1).implementation();
     for id in [2, 3] {
@@ -121,8 +133,12 @@ pub fn second_cut(cluster: &mut Cluster) -> anyhow::Result<()> {
         }
         Ok(recovering != 0)
     })?;
+    // No recovery can start before the fencing, so earlier progress was something else.
+    let has_started: bool =
+        cluster.switch().requests().iter().any(|request| request.victim == 1 && request.is_done);
     cluster.cut_power(recovering)?;
-    let state = if cluster.is_journal_clean(0)? { "had just been finished" } else { "was interrupted" };
+    let is_hit: bool = has_started && !cluster.is_journal_clean(0)?;
+    let state: &str = if is_hit { "was interrupted" } else { "was missed" };
     println!("    the recovery by {} {state}", cluster.node(recovering));
     cluster.await_fencing(1)?;
     cluster.rejoin(1, implementation)?;
@@ -130,7 +146,8 @@ pub fn second_cut(cluster: &mut Cluster) -> anyhow::Result<()> {
     cluster.refresh_statfs()?;
     cluster.rejoin(recovering, cluster.node(recovering).implementation())?;
     cluster.on_all(|node| churn.check(node))?;
-    cluster.on_all(|node| node.expect("cat $top/2/file $top/3/file | wc -l", "2000")).map(drop)
+    cluster.on_all(|node| node.expect("cat $top/2/file $top/3/file | wc -l", "2000"))?;
+    Ok(is_hit)
 }
 
 /// A number that grows when an otherwise idle node starts to replay a journal.
