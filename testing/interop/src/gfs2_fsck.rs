@@ -1,5 +1,7 @@
 //! Runs `fsck.gfs2 -n` of gfs2-utils, and judges each line that it prints.
 
+pub mod counts;
+
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
@@ -51,6 +53,11 @@ pub const UNWRITTEN: &[&str] = &[
 
 /// Checks the image `disk`. Fails on any complaint that contains none of the fragments in `allowed`.
 pub fn check(disk: &Path, allowed: &[&str]) -> anyhow::Result<()> {
+    complaints(disk, allowed).map(drop)
+}
+
+/// Like [`check`], and returns what fsck.gfs2 has printed.
+pub fn complaints(disk: &Path, allowed: &[&str]) -> anyhow::Result<String> {
     const SHOWN_MAX: usize = 20;
     let mut fsck = Command::new("fsck.gfs2");
     let Finished { status, stdout, stderr } = subprocess::finish(fsck.arg("-n").arg(disk), TIME_MAX)?;
@@ -60,5 +67,5 @@ pub fn check(disk: &Path, allowed: &[&str]) -> anyhow::Result<()> {
     let is_fine = complaints.is_empty() && (status == Some(0) || !allowed.is_empty());
     let shown = complaints[..complaints.len().min(SHOWN_MAX)].join("\n");
     ensure!(is_fine, "fsck.gfs2 -n: status {status:?}, {} lines:\n{shown}", complaints.len());
-    Ok(())
+    Ok(stdout + &stderr)
 }

@@ -1,8 +1,12 @@
 //! Growing, adding journals and freezing, on one implementation while the other has the file system mounted.
 
+use std::path::Path;
 use std::process::Command;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
+use block::FileDevice;
+use gfs2_tools::reader::Reader;
 
 use super::cluster::{Cluster, OPTIONS};
 use super::job::Job;
@@ -10,8 +14,12 @@ use super::node::Node;
 use super::services::{mount, unmount};
 use super::space::{PROMPT_STATFS, Usage, await_usage};
 use super::workload::{COHERENT, Workload};
+use crate::gfs2_fsck::counts::StatfsError;
 use crate::gfs2_fsck::{self, STATFS};
 use crate::subprocess::output;
+
+/// How long Lockstep's freeze waits for the `statfs` glock, which a frozen kernel node's quota daemon may hold.
+const FREEZE_SYNC_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// `actor` grows the file system under load, and `other` must be able to use the new space.
 pub fn grow(cluster: &mut Cluster, actor: usize, other: usize) -> anyhow::Result<()> {
@@ -84,7 +92,9 @@ pub fn freeze(cluster: &mut Cluster, actor: usize, other: usize) -> anyhow::Resu
     let mut workload = Workload::start(&cluster.nodes(), "data,mapped,locks")?;
     for round in 0..2 {
         workload.advance(50)?;
+        let begun: Instant = Instant::now();
         actor.run(freeze)?;
+        let is_late: bool = begun.elapsed() >= FREEZE_SYNC_TIMEOUT;
         output(Command::new("cp").arg("--sparse=always").arg(cluster.disk()).arg(&copy))?;
         let writer = Job::start(&other, &format!("mkdir $top/late-{round}; echo made"))?;
         writer.ensure_blocked_before("made")?;
@@ -92,9 +102,33 @@ pub fn freeze(cluster: &mut Cluster, actor: usize, other: usize) -> anyhow::Resu
         actor.run(thaw)?;
         writer.wait()?;
         // fsck.gfs2 calls sync(2), which would have waited for the thaw.
-        // A frozen kernel node keeps its changes of the free space in its own `statfs_change` file.
-        gfs2_fsck::check(&copy, STATFS).context("the copy of the frozen disk")?;
+        check_frozen_copy(cluster, &copy, is_late).context("the copy of the frozen disk")?;
     }
     workload.advance(50)?;
     workload.check().map(drop)
+}
+
+/// A frozen kernel node keeps its changes of the free space in its own `statfs_change` file. The `statfs` file must
+/// lack exactly those, and Lockstep's only if the freeze `is_late` because a kernel node has held it up.
+fn check_frozen_copy(cluster: &Cluster, copy: &Path, is_late: bool) -> anyhow::Result<()> {
+    if !cluster.nodes().iter().any(|node| node.is_kernel()) {
+        return gfs2_fsck::check(copy, &[]);
+    }
+    let found: StatfsError = StatfsError::of(&gfs2_fsck::complaints(copy, STATFS)?);
+    let device: FileDevice = FileDevice::open(copy, false)?;
+    let reader: Reader<'_> = Reader::new(&device)?;
+    let mut kept: StatfsError = StatfsError::default();
+    for node in cluster.nodes().iter().filter(|node| node.is_kernel() || is_late) {
+        // The nodes have mounted in the order of their ids.
+        let name: String = format!("per_node/statfs_change{}", node.id() - 1);
+        let change: Vec<u8> = reader.bytes(&reader.system_file(&name)?, 0, 3 * size_of::<i64>())?;
+        for (sum, bytes) in
+            [&mut kept.total, &mut kept.free, &mut kept.dinodes].into_iter().zip(change.chunks(8))
+        {
+            *sum += i64::from_be_bytes(bytes.try_into()?);
+        }
+    }
+    ensure!(found == kept, "the statfs file has {found:?}, but the kernel nodes have kept {kept:?}");
+    println!("    the frozen statfs file lacks {} blocks that the kernel has allocated", -kept.free);
+    Ok(())
 }

@@ -8,6 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use block::FileDevice;
+use gfs2_tools::reader::Reader;
 use tempfile::TempDir;
 
 use super::capture::Capture;
@@ -17,7 +19,7 @@ use super::node::{Implementation, Node, PATIENCE, Site, TOP};
 use super::power_switch::PowerSwitch;
 use super::transcript::Transcript;
 use super::{logs, services};
-use crate::gfs2_fsck::{self, STATFS, UNLINKED, UNWRITTEN};
+use crate::gfs2_fsck::{self, STATFS, UNLINKED, UNWRITTEN, counts};
 use crate::subprocess::{finish, output, words};
 use crate::uml::Segment;
 
@@ -327,10 +329,23 @@ impl Cluster {
         let Some(node) = self.nodes().into_iter().find(|node| !node.is_kernel()) else { return Ok(()) };
         services::mount(&node, "lockproto=lock_nolock")?;
         self.unmount_all()?;
-        // No mount can find an inode that was never written.
-        let is_unwritten: bool = gfs2_fsck::check(&self.disk, UNLINKED).is_err();
-        let left: Vec<&str> = if is_unwritten { [UNLINKED, unwritten].concat() } else { excused.to_vec() };
-        gfs2_fsck::check(&self.disk, &left).context("after another mount")
+        if unwritten.is_empty() {
+            return gfs2_fsck::check(&self.disk, excused).context("after another mount");
+        }
+        self.check_only_unfinished_creates().context("after another mount")
+    }
+
+    /// No mount can find an inode that a kernel node has not written or not named. Each costs one block.
+    fn check_only_unfinished_creates(&self) -> anyhow::Result<()> {
+        let report: String = gfs2_fsck::complaints(&self.disk, &[UNLINKED, UNWRITTEN].concat())?;
+        counts::check_only_unwritten(&report, self.may_have_lost_statfs_update).context(report.clone())?;
+        let device: FileDevice = FileDevice::open(&self.disk, false)?;
+        let reader: Reader<'_> = Reader::new(&device)?;
+        for addr in counts::nameless_inodes(&report) {
+            let blocks: u64 = reader.inode(addr)?.dinode.blocks.get();
+            ensure!(blocks == 1, "the nameless inode {addr} has {blocks} blocks, so it is not a new one");
+        }
+        Ok(())
     }
 
     /// Saves each node's state and the disk beside the logs, and returns their directory.
