@@ -114,6 +114,11 @@ const SCENARIOS: &[Scenario<Stage>] = &[
     scenario!("weights-are-refused", PAIR, |cluster| lock_manager::weights_refused(
         cluster, THE_KERNEL, OURS
     )),
+    scenario!("dlm-3.1-is-refused", PAIR, |cluster| lock_manager::old_version_refused(
+        cluster, THE_KERNEL, OURS
+    )),
+    scenario!("sctp-is-refused", PAIR, |cluster| lock_manager::sctp_refused(cluster, THE_KERNEL, OURS)),
+    scenario!("mkfs-is-refused", PAIR, |cluster| mounts::mkfs_refused(cluster, THE_KERNEL, OURS)),
     scenario!("we-withdraw", PAIR, |cluster| dirty_journal::withdraw(cluster, THE_KERNEL, OURS)),
     scenario!("our-mount-is-killed", PAIR, |cluster| dirty_journal::killed(cluster, THE_KERNEL, OURS)),
     scenario!("we-spectate", PAIR, |cluster| mounts::spectator(cluster, THE_KERNEL, OURS)),

@@ -1,18 +1,24 @@
 //! The lock manager's group protocol when a lockspace is incompatible, when fencing fails, and when a partition heals.
 
-use anyhow::ensure;
-
 use super::cluster::{Cluster, OPTIONS};
+use super::configuration::address;
 use super::job::{Job, OFTEN, SELDOM, wait_for};
-use super::services::{mount, unmount};
+use super::mounts::MKFS;
+use super::node::Node;
+use super::services::{mount, shut_down, start_dlm, stop_dlm, unmount};
 
-/// The kernel node's lockspace has no resource directory. Our mount must name that, and leave it working.
+const MOUNT: &str = "mount -t gfs2 $disk $top";
+
+/// The kernel node's lockspace has no resource directory. Our mount and `mkfs.gfs2` must name that, write nothing,
+/// and leave it working.
 pub fn nodir_refused(cluster: &mut Cluster, kernel: usize, ours: usize) -> anyhow::Result<()> {
     let (kernel, ours) = (cluster.node(kernel), cluster.node(ours));
     cluster.format_default()?;
     kernel.run("echo 'lockspace data nodir=1' >>/etc/dlm/dlm.conf")?;
     mount(&kernel, OPTIONS)?;
-    ours.refused("mount -t gfs2 $disk $top", "nodir")?;
+    ours.refused_without_writing(MOUNT, "nodir")?;
+    ours.refused_without_writing("mount -t gfs2 -o lockproto=lock_nolock $disk $top", "nodir")?;
+    ours.refused_without_writing(MKFS, "nodir")?;
     kernel.run("echo fine >$top/file; sync $top/file; sed -i /nodir/d /etc/dlm/dlm.conf")?;
     unmount(&kernel)?;
     // The kernel logs a "config mismatch" for the refused node.
@@ -31,17 +37,67 @@ pub fn weights_refused(cluster: &mut Cluster, kernel: usize, ours: usize) -> any
     for masters in settings {
         kernel.run(&format!("echo 'lockspace data\n{masters}' >>/etc/dlm/dlm.conf"))?;
         mount(&kernel, OPTIONS)?;
-        let before = ours.disk_statistics()?.sectors_written;
-        ours.refused("mount -t gfs2 $disk $top", "by weights")?;
-        ensure!(
-            ours.disk_statistics()?.sectors_written == before,
-            "the refused mount has written to the disk"
-        );
+        ours.refused_without_writing(MOUNT, "by weights")?;
         kernel.run("echo fine >>$top/file; sync $top/file; sed -i '/ data/d' /etc/dlm/dlm.conf")?;
         unmount(&kernel)?;
     }
     cluster.mount_all(OPTIONS)?;
     ours.expect("cat $top/file", "fine\nfine")
+}
+
+fn restart_dlm(kernel: &Node, protocol: &str) -> anyhow::Result<()> {
+    stop_dlm(kernel)?;
+    kernel.run("modprobe sctp")?;
+    start_dlm(kernel, &format!("--protocol {protocol}"))
+}
+
+/// The kernel node's DLM uses SCTP. Our mount must name the node and that cause, write nothing, and leave it working.
+/// If the node fails while a mount waits for its port, that mount must succeed after the fencing.
+pub fn sctp_refused(cluster: &mut Cluster, kernel: usize, ours: usize) -> anyhow::Result<()> {
+    let reason: String =
+        format!("node {kernel}: its DLM has not answered on TCP port 21064 for 23 s. It probably uses SCTP");
+    let (kernel, ours) = (cluster.node(kernel), cluster.node(ours));
+    cluster.format_default()?;
+    restart_dlm(&kernel, "sctp")?;
+    mount(&kernel, OPTIONS)?;
+    ours.refused_without_writing(MOUNT, &reason)?;
+    kernel.run("echo fine >$top/file; sync $top/file")?;
+    ours.refused_without_writing(MKFS, "is mounted in the cluster")?;
+    kernel.run("echo fine >>$top/file; sync $top/file $top")?;
+    let mounting: Job = Job::start(&ours, MOUNT)?;
+    ours.run("until lockstep dlm_tool ls | grep -q '^members  *1 2'; do sleep 0.1; done")?;
+    cluster.cut_power(kernel.id())?;
+    mounting.wait()?;
+    cluster.rejoin(kernel.id(), kernel.implementation())?;
+    cluster.on_all(|node| node.expect("cat $top/file", "fine\nfine")).map(drop)
+}
+
+/// A member answers in version 3.1 of the DLM's protocol. A script stands in for its kernel, which SCTP keeps off the
+/// TCP port. Each mount must name the Linux version that the node needs, and succeed once the node is compatible.
+pub fn old_version_refused(cluster: &mut Cluster, kernel: usize, ours: usize) -> anyhow::Result<()> {
+    let reason: String = format!(
+        "node {kernel}: unsupported DLM protocol version 0x30001 (this release supports 0x30002); it needs Linux 5.14 or later"
+    );
+    let (kernel, ours) = (cluster.node(kernel), cluster.node(ours));
+    cluster.format_default()?;
+    restart_dlm(&kernel, "sctp")?;
+    mount(&kernel, OPTIONS)?;
+    std::fs::write(kernel.shelf().join("old_dlm.py"), include_str!("old_dlm.py"))?;
+    let old_dlm: Job =
+        Job::start(&kernel, &format!("exec python3 $shelf/old_dlm.py {}", address(kernel.id())))?;
+    old_dlm.await_output("listening")?;
+    for _ in 0..2 {
+        ours.refused_without_writing(MOUNT, &reason)?;
+        kernel.run("echo fine >>$top/file; sync $top/file")?;
+    }
+    old_dlm.kill()?;
+    // Linux 6.1 tries to reach this node over SCTP, and hangs in its last unmount, until this node has left Corosync.
+    shut_down(&ours)?;
+    unmount(&kernel)?;
+    cluster.start(&[(ours.id(), ours.implementation())])?;
+    restart_dlm(&kernel, "tcp")?;
+    cluster.mount_all(OPTIONS)?;
+    cluster.node(ours.id()).expect("cat $top/file", "fine\nfine")
 }
 
 /// Node 3 is cut off with its locks while the power switch is broken, and returns. The others must shut down its

@@ -7,6 +7,9 @@ use super::coherence::both_ways;
 use super::job::Job;
 use super::services::{mount, start_dlm, stop_dlm, unmount};
 
+/// Overwrites the file system with Lockstep's `mkfs.gfs2`.
+pub const MKFS: &str = "mkfs.gfs2 -O -q -J 8 -j 2 -p lock_dlm -t $table $disk";
+
 /// Either node is the first to mount, and the first to leave. It then joins the other again.
 pub fn either_first(cluster: &mut Cluster) -> anyhow::Result<()> {
     cluster.format_default()?;
@@ -53,15 +56,34 @@ pub fn refused(cluster: &mut Cluster, kernel: usize, ours: usize) -> anyhow::Res
     restart_with("--plock_ownership 1")?;
     let holder = Job::start(&kernel, "exec $interop file-lock hold $top/file")?;
     holder.await_output("held")?;
-    let before = ours.disk_statistics()?.sectors_written;
-    ours.refused("mount -t gfs2 $disk $top", "plock_ownership")?;
-    ensure!(ours.disk_statistics()?.sectors_written == before, "the refused mount has written to the disk");
+    ours.refused_without_writing("mount -t gfs2 $disk $top", "plock_ownership")?;
     kernel.expect("echo fine >$top/other; sync $top/other; $interop file-lock try $top/file", "busy")?;
     holder.kill()?;
     unmount(&kernel)?;
     restart_with("")?;
     mount(&ours, OPTIONS)?;
     ours.expect("cat $top/other", "fine")
+}
+
+/// Only `kernel` has the file system mounted. Our `mkfs.gfs2` must refuse it, even before that node has written
+/// anything, and must work after the unmount.
+pub fn mkfs_refused(cluster: &mut Cluster, kernel: usize, ours: usize) -> anyhow::Result<()> {
+    let (kernel, ours) = (cluster.node(kernel), cluster.node(ours));
+    cluster.format_default()?;
+    for options in ["ro", OPTIONS] {
+        mount(&kernel, options)?;
+        ours.refused_without_writing(MKFS, "alpha:data is mounted in the cluster")?;
+        unmount(&kernel)?;
+    }
+    mount(&kernel, OPTIONS)?;
+    kernel.run("echo before >$top/file; sync $top/file")?;
+    ours.refused_without_writing(MKFS, "alpha:data is mounted in the cluster")?;
+    kernel.expect("echo after >>$top/file; sync $top/file; cat $top/file", "before\nafter")?;
+    unmount(&kernel)?;
+    ours.run(MKFS)?;
+    kernel.run("blockdev --flushbufs $disk")?;
+    mount(&kernel, OPTIONS)?;
+    kernel.expect("ls $top", "")
 }
 
 /// A spectator must see what `writer` does, also after that node has unmounted.

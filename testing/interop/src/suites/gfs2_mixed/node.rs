@@ -31,7 +31,7 @@ mount -t tmpfs shm /dev/shm
 mkdir -p /run/bin /run/sbin /run/lock /run/etc/upper /run/etc/work
 mount -t overlay -o lowerdir=/etc,upperdir=/run/etc/upper,workdir=/run/etc/work etc /etc
 mount --bind "$3/log" /var/log
-for name in lockstep gfs2_grow gfs2_jadd; do ln -s "$2" /run/bin/$name; done
+for name in lockstep mkfs.gfs2 gfs2_grow gfs2_jadd; do ln -s "$2" /run/bin/$name; done
 for type in gfs2 fuse.gfs2 fuseblk.gfs2; do ln -s "$2" /run/sbin/mount.$type; done
 mount -t overlay -o lowerdir=/run/sbin:/usr/sbin sbin /usr/sbin
 ip link set lo up
@@ -279,6 +279,18 @@ impl Node {
         ensure!(
             status != Some(0) && stderr.contains(reason),
             "{self}: expected `{reason}`, but got status {status:?} of: {script}\n{stdout}{stderr}"
+        );
+        Ok(())
+    }
+
+    /// Like [`Self::refused`], and the node must write nothing to the disk meanwhile.
+    pub fn refused_without_writing(&self, script: &str, reason: &str) -> anyhow::Result<()> {
+        let before: u64 = self.disk_statistics()?.sectors_written;
+        self.refused(script, reason)?;
+        self.run("blockdev --flushbufs $disk")?;
+        ensure!(
+            self.disk_statistics()?.sectors_written == before,
+            "{self} has written to the disk in: {script}"
         );
         Ok(())
     }
