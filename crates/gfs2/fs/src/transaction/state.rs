@@ -215,11 +215,12 @@ impl Core {
         }
     }
 
-    /// Records that the blocks from `Log::begin_checkpoint` were written in place.
+    /// Records that the blocks from `Log::begin_checkpoint` were written in place, which lets the cache evict them.
     pub fn end_checkpoint(&mut self, end: u64) {
         if let Some(log) = self.log.as_mut() {
             log.end_checkpoint(end);
         }
+        self.shrink();
     }
 
     /// The block ranges that the journal commit `batch` frees. They cannot be reallocated before `end_commit`
@@ -270,5 +271,23 @@ impl Core {
             _ => return,
         }
         self.cache.invalidate_glock(name);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use gfs2_format::BlockSize;
+
+    use super::*;
+    use crate::transaction::cache::Buffer;
+
+    #[test]
+    fn the_cache_keeps_its_limit_although_nothing_is_read() {
+        let mut core = Core::new(Geometry::new(BlockSize::new(512).unwrap()), 4);
+        for addr in 0..10 {
+            core.cache.put(addr, Buffer::new(Arc::from([0; 512]), BufferState::Clean, 0));
+        }
+        core.end_checkpoint(0);
+        assert_eq!((0..10).filter(|addr| core.cache.contains(*addr)).count(), 4);
     }
 }
