@@ -56,12 +56,21 @@ impl FileSystem {
     ) -> Result<(IoGuard<'_>, GlockHolders<'_>), Error> {
         let wanted = |core: &Core| core.glocks.as_ref().map_or(Some(LockMode::Shared), &mode);
         loop {
-            let held: Option<LockMode> = wanted(&*self.core()?);
-            let Some(held) = held else {
+            let mut core: MutexGuard<'_, Core> = self.core()?;
+            let Some(held) = wanted(&core) else {
+                drop(core);
                 threads::sleep(PAUSE_POLL_INTERVAL);
                 continue;
             };
-            let guard: (IoGuard<'_>, GlockHolders<'_>) = self.lock_inode(ino, held)?;
+            // A mapped file must stay so meanwhile. Otherwise it could keep pages under a shared glock, and a read
+            // that still asks for an exclusive one would wait for its own invalidation.
+            let is_mapped: bool = core.glocks.as_mut().is_some_and(|glocks| glocks.keep_mapped(ino));
+            drop(core);
+            let locked: Result<(IoGuard<'_>, GlockHolders<'_>), Error> = self.lock_inode(ino, held);
+            if is_mapped {
+                self.remove_mapping(ino);
+            }
+            let guard: (IoGuard<'_>, GlockHolders<'_>) = locked?;
             let mut core: MutexGuard<'_, Core> = self.core()?;
             if wanted(&core).is_some_and(|needed| needed <= held) {
                 core.glocks.iter_mut().for_each(transition);

@@ -79,15 +79,14 @@ impl GlockTable {
             {
                 if glock.page_cache == PageCacheState::Cached {
                     glock.page_cache = PageCacheState::Invalidating { has_new_pages: false, is_retry: false };
-                    // Admit holders again: page reads in progress must finish, and dirty pages must be written
-                    // back.
-                    glock.is_demote_pending = false;
                     plan.page_invalidations.push(*name);
                 }
+                // Admit holders again: page reads in progress must finish, and dirty pages must be written back.
+                glock.is_demote_pending = false;
                 return true;
             }
             if *name == LockName::FREEZE && target.is_none() && !glock.is_changing && glock.holders == 0 {
-                glock.is_changing = true;
+                (glock.is_changing, glock.is_demote_pending) = (true, false);
                 plan.must_freeze = true;
                 return false;
             }
@@ -130,6 +129,24 @@ impl GlockTable {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_glock_admits_holders_whenever_its_demotion_waits_for_pages() {
+        let (mut table, name, now) = (GlockTable::default(), LockName::inode(7), Instant::now());
+        let glock = Glock { mode: Some(LockMode::Exclusive), holders: 1, ..Glock::default() };
+        table.glocks.insert(name, glock);
+        table.add_mapping(7);
+        table.note_page_read(name);
+        table.request_demote(name, LockMode::Shared, now);
+        assert_eq!(table.plan_demotions(now).page_invalidations, [name]);
+        // Without the mapping, the pages may stay under a shared glock.
+        table.remove_mapping(7);
+        table.plan_demotions(now);
+        assert!(!table.is_usable(name, LockMode::Shared));
+        table.request_demote(name, LockMode::Exclusive, now);
+        table.plan_demotions(now);
+        assert!(table.is_usable(name, LockMode::Shared));
+    }
 
     #[test]
     fn the_glock_of_a_deleted_inode_expires() {

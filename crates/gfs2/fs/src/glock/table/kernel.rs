@@ -68,6 +68,11 @@ impl GlockTable {
         *self.mapped.entry(ino).or_default() += 1;
     }
 
+    /// Counts another mapping if the inode has one, and returns whether it has.
+    pub(in crate::glock) fn keep_mapped(&mut self, ino: u64) -> bool {
+        self.mapped.get_mut(&ino).map(|count| *count += 1).is_some()
+    }
+
     /// Records the closing of an open file through which the inode's pages could be modified by a memory
     /// mapping.
     pub(in crate::glock) fn remove_mapping(&mut self, ino: u64) {
