@@ -35,8 +35,14 @@ const EVICTION_DELAY: Duration = Duration::from_millis(50);
 /// How long a node leaves a deletion to the node that asked for the iopen glock, before it checks on it.
 const VERIFY_DELAY: Duration = Duration::from_millis(500);
 
-/// How long an unmount may scan for unlinked inodes and wait for other nodes to release them.
+/// How long an unmount may scan for unlinked inodes, and then wait for other nodes to release them.
 const UNMOUNT_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// How long an unmount waits for a change of this node's own iopen glock. No other node would take that deletion over.
+const UNMOUNT_LOCAL_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// How many resource groups an unmount scans even if their glocks are slow to come.
+const UNMOUNT_SCAN_GROUPS_MIN: usize = 64;
 
 /// The inodes that this node may have to delete. One thread runs `run_delete_worker`.
 #[derive(Debug, Default)]
@@ -190,16 +196,18 @@ impl FileSystem {
     }
 
     /// Deletes all recorded inodes at once. The caller must ensure that none of them is open on this node.
-    /// Returns those that other nodes reference.
-    pub fn delete_all_unlinked(&self) -> Vec<u64> {
+    pub fn delete_all_unlinked(&self) {
+        self.try_delete_all();
+    }
+
+    fn try_delete_all(&self) -> Vec<(u64, IopenBusy)> {
         let _deleting: MutexGuard<'_, ()> =
             self.unlinked.deleting.lock().unwrap_or_else(PoisonError::into_inner);
         let mut state: MutexGuard<'_, State> = self.unlinked.state();
         let mut all: Vec<u64> = std::mem::take(&mut state.queue).into_keys().map(|(_, ino)| ino).collect();
         all.extend(state.referenced.drain());
         drop(state);
-        all.retain(|ino| self.try_delete(*ino).is_err());
-        all
+        self.try_delete_each(all)
     }
 
     /// Starts a new scan of all resource groups, because a failed node may have left unlinked inodes.
@@ -244,23 +252,35 @@ impl FileSystem {
             return;
         }
         self.clear_lookup_counts().into_iter().for_each(|ino| self.unlinked.add(ino));
-        let mut left: Vec<u64> = self.delete_all_unlinked();
+        let mut left: Vec<(u64, IopenBusy)> = self.try_delete_all();
         let deadline: Instant = Instant::now() + UNMOUNT_TIMEOUT;
         // A node may have failed just before the unmount.
-        while Instant::now() < deadline
+        let mut scanned: usize = 0;
+        while (scanned < UNMOUNT_SCAN_GROUPS_MIN || Instant::now() < deadline)
             && let Ok(Some(found)) = self.scan_next_rgrp_for_unlinked()
         {
-            left.extend(found.into_iter().filter(|ino| self.try_delete(*ino).is_err()));
+            left.extend(self.try_delete_each(found));
+            scanned += 1;
         }
+        let since: Instant = Instant::now();
         loop {
             // The demote worker may have added inodes meanwhile.
-            left.into_iter().for_each(|ino| self.unlinked.add(ino));
-            left = self.delete_all_unlinked();
-            if left.is_empty() || Instant::now() >= deadline {
+            left.into_iter().for_each(|(ino, _)| self.unlinked.add(ino));
+            left = self.try_delete_all();
+            let timeout = |busy: IopenBusy| match busy {
+                IopenBusy::Local => UNMOUNT_LOCAL_TIMEOUT,
+                IopenBusy::Remote => UNMOUNT_TIMEOUT,
+            };
+            if left.iter().all(|(_, busy)| since.elapsed() >= timeout(*busy)) {
                 return;
             }
             threads::sleep(UNMOUNT_TIMEOUT / 100);
         }
+    }
+
+    /// Returns the inodes for which another attempt may succeed.
+    fn try_delete_each(&self, inodes: Vec<u64>) -> Vec<(u64, IopenBusy)> {
+        inodes.into_iter().filter_map(|ino| Some((ino, self.try_delete(ino).err()?))).collect()
     }
 
     /// Fails if another attempt may succeed.

@@ -133,8 +133,8 @@ impl FileSystem {
         }
     }
 
-    /// Drops all lookups on unmount, when the kernel sends no FORGET. Returns the inodes that other nodes have
-    /// left this one to delete.
+    /// Drops all lookups on unmount, when the kernel sends no FORGET. Returns the inodes that other nodes may
+    /// have left this one to delete.
     pub(crate) fn clear_lookup_counts(&self) -> Vec<u64> {
         let left: Option<Vec<u64>> =
             self.core_unchecked().glocks.as_mut().map(GlockTable::remove_all_lookups);

@@ -135,7 +135,8 @@ impl FileSystem {
         }
         if is_read_only {
             drop(core);
-            return self.quiesce(Closure::ReadOnly);
+            // The caller has dropped the deletions that it could not complete.
+            return self.quiesce(Closure::ReadOnly).inspect_err(|_| self.rescan_for_unlinked());
         }
         if core.log().is_none() {
             return Err(Error::Refused(Errno::ROFS));

@@ -46,14 +46,11 @@ impl GlockTable {
         self.has_waiters() || self.idle_inodes.len() > IDLE_INODES_MAX
     }
 
-    /// Drops all kernel lookups, and returns the inodes that other nodes have left this one to delete.
+    /// Drops all kernel lookups, and returns the inodes whose iopen glock this node has. Another node may have left
+    /// any of them to this one to delete, with a blocking callback that has yet to arrive.
     pub(in crate::glock) fn remove_all_lookups(&mut self) -> Vec<u64> {
         self.glocks.values_mut().for_each(|glock| (glock.lookups, glock.has_unknown_lookups) = (0, false));
-        self.glocks
-            .iter()
-            .filter(|(_, glock)| glock.is_delete_requested)
-            .map(|(name, _)| name.number)
-            .collect()
+        self.glocks.keys().filter(|name| name.kind == LockKind::Iopen).map(|name| name.number).collect()
     }
 
     /// Returns whether the kernel may reference the inode.
