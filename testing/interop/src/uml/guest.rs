@@ -9,6 +9,7 @@ use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use anyhow::Context;
+use rustix::process::WaitOptions;
 
 use crate::subprocess::{output, words};
 
@@ -74,7 +75,18 @@ fn run(name: &str) -> anyhow::Result<()> {
         output(&mut words("mknod /dev/drbd0 b 147 0"))?;
     }
     output(&mut words("stty -F /dev/ttyS0 raw -echo"))?;
-    serve()
+    // SAFETY: no other thread is running.
+    match unsafe { libc::fork() } {
+        -1 => Err(std::io::Error::last_os_error()).context("starting the server of scripts"),
+        0 => serve(),
+        server => reap_until(server),
+    }
+}
+
+/// Collects orphans until the process `server` ends. A resource agent would take a zombie for a running daemon.
+fn reap_until(server: libc::pid_t) -> anyhow::Result<()> {
+    while rustix::process::wait(WaitOptions::empty())?.is_none_or(|(pid, _)| pid.as_raw_pid() != server) {}
+    Ok(())
 }
 
 fn kernel_release() -> anyhow::Result<String> {
