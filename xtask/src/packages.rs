@@ -115,7 +115,7 @@ pub const NEEDS: &[Need] = &[
     },
     Need {
         what: "interop-gfs2-mixed",
-        packages: &["procps", "python3"],
+        packages: &["procps", "python3", "pacemaker", "pacemaker-cli-utils", "pcs"],
         includes: &["interop-gfs2-kernels"],
         crates: &[],
     },

@@ -20,6 +20,9 @@ mod migration;
 mod mounts;
 mod names;
 mod node;
+mod pacemaker;
+mod pacemaker_migration;
+mod package;
 mod power_switch;
 mod services;
 mod space;
@@ -52,6 +55,17 @@ const NEEDS: &[Need] = &[
     Need::Program("setquota"),
     Need::Program("fuser"),
     Need::Program("python3"),
+];
+
+const PACEMAKER_NEEDS: &[Need] = &[
+    Need::All(NEEDS),
+    Need::Program("pacemakerd"),
+    Need::Program("crm_mon"),
+    Need::Program("pcs"),
+    Need::Program("dlm_stonith"),
+    Need::Program("dpkg-divert"),
+    Need::Path("/usr/lib/ocf/resource.d/pacemaker/controld"),
+    Need::Path("/usr/lib/ocf/resource.d/heartbeat/Filesystem"),
 ];
 
 /// The implementations of the nodes 1, 2 and 3. Of the nodes that survive a failure, the lowest fences.
@@ -159,6 +173,14 @@ const SCENARIOS: &[Scenario<Stage>] = &[
     scenario!("cluster-daemons-disagree", cluster_daemon::LAYOUT, cluster_daemon::disagree),
     scenario!("rolling-migration-in-place", migration::LAYOUT, migration::in_place),
     scenario!("rolling-migration-by-replacement", migration::LAYOUT, migration::by_replacement),
+    Scenario {
+        needs: PACEMAKER_NEEDS,
+        ..scenario!(
+            "migration-under-pacemaker",
+            pacemaker_migration::LAYOUT,
+            pacemaker_migration::there_and_back
+        )
+    },
 ];
 
 /// Runs the selected scenarios of the `gfs2-mixed` suite, and returns whether all passed.

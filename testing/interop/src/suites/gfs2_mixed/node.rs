@@ -179,8 +179,13 @@ impl Node {
                 lockstep::path().display()
             ),
         })?;
-        *self.implementation.lock().unwrap_or_else(PoisonError::into_inner) = implementation;
+        self.record_switch(implementation);
         Ok(())
+    }
+
+    /// Records that the node's programs are those of `implementation` from now on.
+    pub fn record_switch(&self, implementation: Implementation) {
+        *self.implementation.lock().unwrap_or_else(PoisonError::into_inner) = implementation;
     }
 
     pub fn is_kernel(&self) -> bool {

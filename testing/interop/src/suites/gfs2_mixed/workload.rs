@@ -94,6 +94,12 @@ impl Workload {
         Self::with_options(nodes, options, [kernel_options(nodes), LOCKSTEP_PACE])
     }
 
+    /// Starts workers that are both slow and stable. They map no files, for which Lockstep needs Linux 6.6.
+    pub fn start_slow_and_stable(nodes: &[Arc<Node>]) -> anyhow::Result<Self> {
+        let options: &str = "--kinds data,names,listing,locks --stable --threads 1";
+        Self::with_options(nodes, options.to_owned(), ["--pause-us 200000"; 2])
+    }
+
     fn with_options(nodes: &[Arc<Node>], options: String, extras: [&'static str; 2]) -> anyhow::Result<Self> {
         nodes[0].run("$interop prepare $top/work")?;
         let mut workload = Self { options, extras, workers: Vec::new() };
