@@ -48,6 +48,7 @@ pub const UNWRITTEN: &[&str] = &[
     "was 'inode', should be free.",
     "The bitmap inconsistency was ignored.",
     "Found unlinked inode at",
+    "Unlinked inode has zero size",
     "Unlinked inode left unlinked",
 ];
 
