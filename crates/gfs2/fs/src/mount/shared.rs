@@ -1,6 +1,7 @@
 //! Mounting as one node of a cluster.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use block::Device;
 use gfs2_format::log::LogHeader;
@@ -19,6 +20,22 @@ use crate::lock_dlm::LockDlm;
 use crate::lock_dlm::control::Mounter;
 use crate::lock_dlm::lease::LeasedDevice;
 use crate::transaction::state::Core;
+
+/// How often a mount tries to take the live lock, and the pause in between.
+const LIVE_LOCK_TRIES: u32 = 20;
+const LIVE_LOCK_RETRY_DELAY: Duration = Duration::from_millis(50);
+
+/// A `lock_nolock` mount holds the live lock exclusively. So do `mkfs.gfs2` and a node that withdraws, but the latter
+/// only for a moment.
+fn take_live_lock(dlm: &LockDlm) -> Result<(), OpenError> {
+    for _ in 0..LIVE_LOCK_TRIES {
+        if dlm.try_lock(LockName::LIVE, LockMode::Shared)? {
+            return Ok(());
+        }
+        threads::sleep(LIVE_LOCK_RETRY_DELAY);
+    }
+    Err(OpenError::MountedNolock)
+}
 
 impl FileSystem {
     /// Mounts the file system as a member of the lockspace `dlm`, once the journals of failed nodes are
@@ -44,9 +61,7 @@ impl FileSystem {
         options: &Options,
         dlm: &Arc<LockDlm>,
     ) -> Result<(), OpenError> {
-        if !dlm.try_lock(LockName::LIVE, LockMode::Shared)? {
-            return Err(OpenError::MountedNolock);
-        }
+        take_live_lock(dlm)?;
         let master: u64 = superblock.master_dir.addr.get();
         let statfs: u64 = self.read_system_files(master)?.statfs;
         let mut core: MutexGuard<'_, Core> = self.core()?;

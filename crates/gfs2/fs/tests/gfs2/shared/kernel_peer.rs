@@ -358,3 +358,18 @@ fn an_open_file_makes_a_deleting_peer_give_up() {
     });
     close_and_fsck(&disk, [node]);
 }
+
+#[test]
+fn only_a_lasting_exclusive_live_lock_refuses_a_mount() {
+    let (manager, disk) = (LockManager::new(true), Disk::image("dlm-fresh"));
+    let mut peer = Peer::join(&manager, 1);
+    peer.set_with_lvb(LIVE, Mode::Ex, [0; 32]);
+    let refused = Node::try_mount(&manager, Box::new(disk.clone()), 2);
+    assert!(matches!(refused, Err(OpenError::MountedNolock)));
+    std::thread::scope(|scope| {
+        let mount = scope.spawn(|| Node::mount(&manager, &disk, 3));
+        std::thread::sleep(PAUSE);
+        peer.set_with_lvb(LIVE, Mode::Nl, [0; 32]);
+        mount.join().unwrap().fs.close().unwrap();
+    });
+}
