@@ -138,6 +138,23 @@ fn exchange(socket: &mut UnixStream, head: &RequestHead, from: &[u8], into: &mut
     Ok(answer.error.get())
 }
 
+/// Repeats an exchange whose connection breaks, as it does when the server's worker restarts.
+fn with_retries<T>(mut attempt: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    let mut last: io::Error = io::ErrorKind::TimedOut.into();
+    for _ in 0..ATTEMPTS_MAX {
+        match attempt() {
+            // The listening socket is gone, so retrying is pointless.
+            Err(why) if matches!(why.kind(), io::ErrorKind::ConnectionRefused | io::ErrorKind::NotFound) => {
+                return Err(why);
+            }
+            Err(why) => last = why,
+            done => return done,
+        }
+        std::thread::sleep(PAUSE);
+    }
+    Err(last)
+}
+
 impl NbdDisk {
     /// Connects to the NBD server at `path`. If the server is Lockstep's, all requests of its earlier,
     /// disconnected clients have completed when this returns.
@@ -145,7 +162,7 @@ impl NbdDisk {
     /// # Errors
     /// If no NBD server listens at `path`.
     pub fn open(path: &Path) -> io::Result<Self> {
-        let (socket, ExportInfo { size_bytes, block_bytes }) = connect(path)?;
+        let (socket, ExportInfo { size_bytes, block_bytes }) = with_retries(|| connect(path))?;
         let mut connections: Vec<_> = (1..CONNECTIONS_MAX).map(|_| None).collect();
         connections.push(Some(socket));
         Ok(Self {
@@ -195,28 +212,14 @@ impl NbdDisk {
         from: &[u8],
         into: &mut [u8],
     ) -> io::Result<()> {
-        let mut last = io::Error::from(io::ErrorKind::TimedOut);
-        for _ in 0..ATTEMPTS_MAX {
-            let socket = connection.take().map_or_else(|| connect(&self.path).map(|(socket, _)| socket), Ok);
-            let result = socket.and_then(|mut socket| {
-                let error = exchange(&mut socket, head, from, into)?;
-                *connection = Some(socket);
-                Ok(error)
-            });
-            match result {
-                Ok(0) => return Ok(()),
-                Ok(error) => return Err(io::Error::from_raw_os_error(error.cast_signed())),
-                // The listening socket is gone, so retrying is pointless.
-                Err(why)
-                    if matches!(why.kind(), io::ErrorKind::ConnectionRefused | io::ErrorKind::NotFound) =>
-                {
-                    return Err(why);
-                }
-                Err(why) => last = why,
-            }
-            std::thread::sleep(PAUSE);
-        }
-        Err(last)
+        let error: u32 = with_retries(|| {
+            let mut socket: UnixStream =
+                connection.take().map_or_else(|| connect(&self.path).map(|(socket, _)| socket), Ok)?;
+            let error: u32 = exchange(&mut socket, head, from, into)?;
+            *connection = Some(socket);
+            Ok(error)
+        })?;
+        if error == 0 { Ok(()) } else { Err(io::Error::from_raw_os_error(error.cast_signed())) }
     }
 
     /// Widens `len` bytes at `offset` to the alignment that the NBD server requires, and returns the new

@@ -163,3 +163,13 @@ fn next_client_sees_the_writes_of_a_crashed_client() {
         is_over.store(true, Ordering::Relaxed);
     });
 }
+
+#[test]
+fn opening_is_repeated_if_the_connection_breaks_during_the_handshake() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("socket");
+    let listener = std::os::unix::net::UnixListener::bind(&path).unwrap();
+    let server = std::thread::spawn(move || listener.incoming().take(2).count());
+    assert_eq!(NbdDisk::open(&path).unwrap_err().kind(), std::io::ErrorKind::ConnectionRefused);
+    assert_eq!(server.join().unwrap(), 2);
+}
