@@ -42,11 +42,16 @@ impl LockDlm {
             if lvb.generation() == ControlLvb::DISABLED {
                 return Err(OpenError::MountsDisabled);
             }
+            let may_mount: bool = lvb.is_recovered_at(generation);
+            if may_mount {
+                // The last mounted node may leave with a dirty journal for as long as this one does not count as
+                // mounted. Only a test after that point shows reliably whether this node is alone.
+                self.convert(LockName::MOUNTED, Mode::Pr, None)?;
+            }
             if self.try_mode(LockName::MOUNTED, Mode::Ex, Flags::default())? {
                 return Ok(Mounter::First);
             }
-            let may_mount: bool = lvb.is_recovered_at(generation);
-            if may_mount {
+            if may_mount && is_spectator {
                 self.announce_mounted(is_spectator)?;
             }
             self.unlock_control(lvb)?;

@@ -133,6 +133,27 @@ fn a_mount_waits_until_the_control_lock_lists_no_journal() {
 }
 
 #[test]
+fn a_mount_replays_the_journal_of_a_last_node_that_is_leaving_after_a_withdraw() {
+    let disk = Disk::image("dlm-fresh");
+    let last = Node::mount(&LockManager::new(true), &disk, 1);
+    last.make(last.root, "synced", FileType::Regular).unwrap();
+    last.fs.sync().unwrap();
+    let (manager, disk) = (LockManager::new(true), disk.fork());
+    let mut withdrawn = Peer::join(&manager, 1);
+    withdrawn.set(CONTROL, Mode::Ex);
+    withdrawn.set_with_lvb(CONTROL, Mode::Nl, control_lvb(2, 0));
+    withdrawn.set(MOUNTED, Mode::Ex);
+    let node = std::thread::scope(|scope| {
+        let mounting = scope.spawn(|| Node::mount(&manager, &disk, 2));
+        withdrawn.await_bast();
+        withdrawn.set(MOUNTED, Mode::Nl);
+        mounting.join().unwrap()
+    });
+    assert_eq!(node.names(node.root), ["synced"]);
+    close_and_fsck(&disk, [node]);
+}
+
+#[test]
 fn a_disabled_control_lock_refuses_the_mount_with_nothing_written() {
     let (manager, disk) = (LockManager::new(true), Disk::image("dlm-fresh"));
     let mut peer = Peer::join(&manager, 1);
