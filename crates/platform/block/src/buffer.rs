@@ -1,13 +1,13 @@
 //! Page-aligned buffers that carry a request's data from the frontend to the disk and the network without
 //! copying.
 //!
-//! The thread that drops a buffer keeps it for reuse, because the page faults of fresh memory cost three
-//! times as much as a copy.
+//! Dropped buffers are kept for reuse, because the page faults of fresh memory cost three times as much as a
+//! copy. All threads share one pool, so its size does not depend on their number.
 
 use std::alloc::{Layout, alloc_zeroed, dealloc, handle_alloc_error};
-use std::cell::RefCell;
 use std::ops::{Deref, DerefMut};
 use std::ptr::NonNull;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// Alignment of a buffer's first byte, sufficient for direct I/O on any disk.
 pub const ALIGNMENT_BYTES: usize = 4096;
@@ -19,11 +19,18 @@ pub const HEADROOM_BYTES: usize = 4096;
 /// The capacities of the I/O buffers that are pooled for reuse. A larger buffer is allocated anew each time.
 const CLASS_BYTES: [usize; 4] = [4 << 10, 32 << 10, 256 << 10, 1 << 20];
 
-/// Maximum number of free buffers that a thread keeps in each size class.
+/// Maximum number of free buffers in each size class.
 const CLASS_POOLED_MAX: [usize; 4] = [1024, 256, 64, 96];
 
-thread_local! {
-    static FREE: RefCell<[Vec<NonNull<u8>>; 4]> = const { RefCell::new([Vec::new(), Vec::new(), Vec::new(), Vec::new()]) };
+/// The memory of a dropped buffer.
+struct Unused(NonNull<u8>);
+
+// SAFETY: nothing else refers to the memory.
+unsafe impl Send for Unused {}
+
+fn pool(class: usize) -> MutexGuard<'static, Vec<Unused>> {
+    static POOLS: [Mutex<Vec<Unused>>; CLASS_BYTES.len()] = [const { Mutex::new(Vec::new()) }; _];
+    POOLS[class].lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// An owned, page-aligned byte buffer with headroom in front. A new buffer may contain data from an earlier
@@ -34,7 +41,7 @@ pub struct Buffer {
     len: usize,
 }
 
-// SAFETY: a Buffer owns its memory exclusively; the free list it returns to is the dropping thread's own.
+// SAFETY: a Buffer owns its memory exclusively.
 unsafe impl Send for Buffer {}
 // SAFETY: shared access only reads.
 unsafe impl Sync for Buffer {}
@@ -52,7 +59,7 @@ impl Buffer {
     /// A buffer of `len` bytes whose content is unspecified but initialised.
     pub fn new(len: usize) -> Self {
         let class = class_of(len);
-        if let Some(base) = class.and_then(|c| FREE.with_borrow_mut(|free| free[c].pop())) {
+        if let Some(Unused(base)) = class.and_then(|class| pool(class).pop()) {
             return Self { base, capacity: CLASS_BYTES[class.unwrap_or_default()], len };
         }
         let capacity = class.map_or(len.next_multiple_of(ALIGNMENT_BYTES), |c| CLASS_BYTES[c]);
@@ -142,21 +149,26 @@ impl std::fmt::Debug for Buffer {
 
 impl Drop for Buffer {
     fn drop(&mut self) {
-        let is_pooled =
-            class_of(self.capacity).filter(|&c| CLASS_BYTES[c] == self.capacity).is_some_and(|c| {
-                FREE.try_with(|free| {
-                    let list = &mut free.borrow_mut()[c];
-                    let keep = list.len() < CLASS_POOLED_MAX[c];
-                    if keep {
-                        list.push(self.base);
-                    }
-                    keep
-                })
-                .unwrap_or(false)
-            });
-        if !is_pooled {
-            // SAFETY: allocated in `new` with this layout, and no other reference to it exists.
-            unsafe { dealloc(self.base.as_ptr(), layout(self.capacity)) }
+        if let Some(class) = class_of(self.capacity) {
+            let mut pool: MutexGuard<'_, Vec<Unused>> = pool(class);
+            if pool.len() < CLASS_POOLED_MAX[class] {
+                return pool.push(Unused(self.base));
+            }
         }
+        // SAFETY: allocated in `new` with this layout, and no other reference to it exists.
+        unsafe { dealloc(self.base.as_ptr(), layout(self.capacity)) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::Buffer;
+
+    #[test]
+    fn a_thread_that_exits_leaves_its_buffers_to_the_next() {
+        let in_a_thread = |_| std::thread::spawn(|| Buffer::new(1 << 20).as_ptr().addr()).join().unwrap();
+        assert_eq!((0..20).map(in_a_thread).collect::<BTreeSet<usize>>().len(), 1);
     }
 }
