@@ -1,10 +1,10 @@
 //! A multi-threaded FUSE server.
 
+mod readers;
+
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, OnceLock};
 use std::task::Poll;
 use std::thread::{self, Scope};
 
@@ -14,10 +14,15 @@ use crate::device::Device;
 use crate::notifier::Notifier;
 use crate::ring;
 use crate::session::{InitOptions, Message, Negotiated, Received, Session};
+use readers::Readers;
 
-/// Bounds on the number of permanent threads, otherwise one per CPU. A request may block on a disk or on
+/// Bounds on the number of descriptors and initial threads, otherwise one per CPU. A request may block on a disk or on
 /// another request, so extra threads are started whenever all are busy.
 const THREADS: std::ops::RangeInclusive<usize> = 8..=16;
+
+/// Bounds on the number of threads that wait for requests, otherwise one per CPU. A single client has up to three
+/// requests in progress, because RELEASE and FORGET are asynchronous.
+const READERS: std::ops::RangeInclusive<usize> = 4..=16;
 
 /// Minimum and maximum number of threads that serve each per-CPU queue when FUSE runs over io_uring.
 const QUEUE_THREADS: std::ops::RangeInclusive<usize> = 2..=8;
@@ -131,10 +136,11 @@ impl Server {
         let (handler, negotiated) = (&handler, self.negotiated());
         let queues = if negotiated.flags.contains(InitFlags::OVER_IO_URING) { ring::queues()? } else { 0 };
         let processors = thread::available_parallelism().map_or(1, usize::from);
-        let idle = &AtomicUsize::new(0);
+        let readers: &Readers = &Readers::new(processors.clamp(*READERS.start(), *READERS.end()));
+        let failure: OnceLock<io::Error> = OnceLock::new();
         let queue_threads = (THREADS.end() / processors).clamp(*QUEUE_THREADS.start(), *QUEUE_THREADS.end());
         thread::scope(|scope| {
-            let mut threads = Vec::new();
+            let (mut threads, failure) = (Vec::new(), &failure);
             for number in 0..usize::from(queues) * queue_threads {
                 let (queue, device) = ((number / queue_threads) as u16, self.sessions[0].transport().clone());
                 let thread = thread::Builder::new().name(format!("fuse/cpu{queue}"));
@@ -144,13 +150,13 @@ impl Server {
             }
             for (number, session) in self.sessions.into_iter().enumerate() {
                 let thread = thread::Builder::new().name(format!("fuse/{number}"));
-                threads
-                    .push(thread.spawn_scoped(scope, move || serve(scope, session, idle, handler, false))?);
+                thread.spawn_scoped(scope, move || serve(scope, session, readers, handler, failure))?;
             }
             threads
                 .into_iter()
                 .try_for_each(|thread| thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
-        })
+        })?;
+        failure.into_inner().map_or(Ok(()), Err)
     }
 }
 
@@ -159,37 +165,33 @@ fn call(session: &Session<Arc<Device>>, message: Message) -> Option<Call> {
     call.inspect_err(|why| tracing::error!(%why, "malformed FUSE request from the kernel")).ok()
 }
 
-/// The loop of one serving thread. `idle` counts the threads waiting for a request; an extra thread exits
-/// once enough are idle.
+/// The loop of one serving thread. The first error of any thread goes to `failure`.
 fn serve<'scope>(
     scope: &'scope Scope<'scope, '_>,
     mut session: Session<Arc<Device>>,
-    idle: &'scope AtomicUsize,
+    readers: &'scope Readers,
     handler: &'scope (impl Fn(Call) + Sync),
-    is_extra: bool,
-) -> io::Result<()> {
-    loop {
-        let others = idle.fetch_add(1, Relaxed);
-        if is_extra && others >= *THREADS.start() {
-            idle.fetch_sub(1, Relaxed);
-            return Ok(());
-        }
-        let received = session.receive();
-        let was_last = idle.fetch_sub(1, Relaxed) == 1;
-        match received? {
-            Received::Message(message) => {
-                if was_last {
+    failure: &'scope OnceLock<io::Error>,
+) {
+    while readers.join() {
+        let received: io::Result<Received> = session.receive();
+        let needs_thread: bool = readers.leave();
+        match received {
+            Ok(Received::Message(message)) => {
+                if needs_thread {
                     let another = Session::resume(session.transport().clone(), session.negotiated());
                     let thread = thread::Builder::new().name("fuse/more".to_owned());
                     // If no thread can be started, requests wait until a running one is free.
-                    let _ = thread.spawn_scoped(scope, move || serve(scope, another, idle, handler, true));
+                    let _ =
+                        thread.spawn_scoped(scope, move || serve(scope, another, readers, handler, failure));
                 }
                 if let Some(call) = call(&session, message) {
                     handler(call);
                 }
             }
-            Received::Nothing => {}
-            Received::Ended => return Ok(()),
+            Ok(Received::Nothing) => {}
+            Ok(Received::Ended) => return readers.end(),
+            Err(error) => return drop(failure.set(error)),
         }
     }
 }

@@ -50,9 +50,6 @@ pub enum Received {
 pub struct Session<T: Transport = Device> {
     transport: T,
     negotiated: Negotiated,
-    /// The buffer that receives the start of the next FUSE request. Most requests fit into it completely.
-    small: Option<Buffer>,
-    large: Option<Buffer>,
 }
 
 impl<T: Transport> Session<T> {
@@ -89,8 +86,6 @@ impl<T: Transport> Session<T> {
             Ok(negotiated) => {
                 session.reply_structure(request.unique, &negotiated.init_reply(&offer, options))?;
                 session.negotiated = negotiated;
-                // The buffer was sized for the requested `max_write`, which may have been reduced.
-                session.large = None;
                 Ok(session)
             }
             Err(refused) => {
@@ -102,7 +97,7 @@ impl<T: Transport> Session<T> {
 
     /// Continues a session whose INIT has already been answered, possibly by another process.
     pub fn resume(transport: T, negotiated: Negotiated) -> Self {
-        Self { transport, negotiated, small: None, large: None }
+        Self { transport, negotiated }
     }
 
     /// The parameters negotiated in INIT.
@@ -127,7 +122,7 @@ impl<T: Transport> Session<T> {
     pub fn receive(&mut self) -> io::Result<Received> {
         loop {
             match self.receive_once() {
-                Ok(len) => return Ok(Received::Message(self.message(len))),
+                Ok(message) => return Ok(Received::Message(message)),
                 Err(e) => match Errno::from_io_error(&e) {
                     // ENOENT: the caller was interrupted while its request was being read.
                     Some(Errno::INTR | Errno::NOENT) => {}
@@ -139,34 +134,25 @@ impl<T: Transport> Session<T> {
         }
     }
 
-    fn receive_once(&mut self) -> io::Result<usize> {
+    /// The buffers return to the pool between calls, so a thread that is blocked in a request keeps none.
+    fn receive_once(&self) -> io::Result<Message> {
         let large_bytes =
             (self.negotiated.max_write_bytes.min(MAX_WRITE_BYTES_MAX) as usize).max(SMALL_BYTES);
-        let small = self.small.get_or_insert_with(|| Buffer::new(SMALL_BYTES));
-        let large = self.large.get_or_insert_with(|| Buffer::new(large_bytes));
+        let (mut small, mut large): (Buffer, Buffer) = (Buffer::new(SMALL_BYTES), Buffer::new(large_bytes));
         let mut parts = [
             IoSliceMut::new(
                 &mut small.with_headroom_mut(WRITE_HEADROOM_BYTES)[..WRITE_HEADROOM_BYTES + SMALL_BYTES],
             ),
             IoSliceMut::new(&mut large.with_headroom_mut(0)[SMALL_BYTES..large_bytes]),
         ];
-        self.transport.receive(&mut parts)
-    }
-
-    /// Combines the `len` bytes of the FUSE request just read, which may span the small and the large receive
-    /// buffer, into one buffer.
-    fn message(&mut self, len: usize) -> Message {
-        let in_small = WRITE_HEADROOM_BYTES + SMALL_BYTES;
+        let len: usize = self.transport.receive(&mut parts)?;
+        let in_small: usize = WRITE_HEADROOM_BYTES + SMALL_BYTES;
         if len <= in_small {
-            let buffer = self.small.take().unwrap_or_else(|| Buffer::new(SMALL_BYTES));
-            return Message::new(buffer, WRITE_HEADROOM_BYTES, len, self.negotiated.flags);
+            return Ok(Message::new(small, WRITE_HEADROOM_BYTES, len, self.negotiated.flags));
         }
-        let mut buffer = self.large.take().unwrap_or_else(|| Buffer::new(len));
-        if let Some(small) = &self.small {
-            buffer.with_headroom_mut(WRITE_HEADROOM_BYTES)[..in_small]
-                .copy_from_slice(&small.with_headroom(WRITE_HEADROOM_BYTES)[..in_small]);
-        }
-        Message::new(buffer, WRITE_HEADROOM_BYTES, len, self.negotiated.flags)
+        large.with_headroom_mut(WRITE_HEADROOM_BYTES)[..in_small]
+            .copy_from_slice(&small.with_headroom(WRITE_HEADROOM_BYTES)[..in_small]);
+        Ok(Message::new(large, WRITE_HEADROOM_BYTES, len, self.negotiated.flags))
     }
 
     /// Replies with a body, which may be empty.
