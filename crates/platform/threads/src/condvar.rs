@@ -1,5 +1,7 @@
 //! The condition variable.
 
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{LockResult, PoisonError};
 use std::time::Duration;
 
@@ -11,7 +13,11 @@ use crate::simulation::task;
 /// A condition variable like [`std::sync::Condvar`]. Each wait fails if a thread panicked while it held the
 /// mutex.
 #[derive(Debug, Default)]
-pub struct Condvar(std::sync::Condvar);
+pub struct Condvar {
+    inner: std::sync::Condvar,
+    /// Spares a notification its system call if no thread waits. A waiter counts itself while it holds the mutex.
+    waiters: AtomicUsize,
+}
 
 /// Whether a wait on a [`Condvar`] ended with its timeout.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -27,7 +33,14 @@ type TimedResult<'a, T> = LockResult<(MutexGuard<'a, T>, WaitTimeoutResult)>;
 
 impl Condvar {
     pub const fn new() -> Self {
-        Self(std::sync::Condvar::new())
+        Self { inner: std::sync::Condvar::new(), waiters: AtomicUsize::new(0) }
+    }
+
+    fn counted<R>(&self, wait: impl FnOnce() -> R) -> R {
+        self.waiters.fetch_add(1, SeqCst);
+        let result: R = wait();
+        self.waiters.fetch_sub(1, SeqCst);
+        result
     }
 
     /// Releases the mutex until the next notification.
@@ -37,7 +50,7 @@ impl Condvar {
             return map_result(self.wait_simulated(guard, None), |(guard, _)| guard);
         }
         let MutexGuard { inner, unlock } = guard;
-        map_result(self.0.wait(inner), |inner| MutexGuard { inner, unlock })
+        map_result(self.counted(|| self.inner.wait(inner)), |inner| MutexGuard { inner, unlock })
     }
 
     /// Waits for notifications while `condition` holds.
@@ -60,7 +73,7 @@ impl Condvar {
             return self.wait_simulated(guard, Some(timeout));
         }
         let MutexGuard { inner, unlock } = guard;
-        map_result(self.0.wait_timeout(inner, timeout), |(inner, result)| {
+        map_result(self.counted(|| self.inner.wait_timeout(inner, timeout)), |(inner, result)| {
             (MutexGuard { inner, unlock }, WaitTimeoutResult(result.timed_out()))
         })
     }
@@ -103,16 +116,16 @@ impl Condvar {
     pub fn notify_one(&self) {
         if state::is_simulated() {
             state::with(|state| state.wake_one(self.as_wait()));
-        } else {
-            self.0.notify_one();
+        } else if self.waiters.load(SeqCst) > 0 {
+            self.inner.notify_one();
         }
     }
 
     pub fn notify_all(&self) {
         if state::is_simulated() {
             state::with(|state| state.wake_all(self.as_wait()));
-        } else {
-            self.0.notify_all();
+        } else if self.waiters.load(SeqCst) > 0 {
+            self.inner.notify_all();
         }
     }
 
