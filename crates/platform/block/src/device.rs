@@ -115,6 +115,14 @@ impl FileDevice {
         }
     }
 
+    fn check_within(&self, offset: u64, len: usize) -> io::Result<()> {
+        let end: u64 = offset.saturating_add(len as u64);
+        if end > self.size_bytes() && end > self.measure()? {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        Ok(())
+    }
+
     /// Allocates an aligned buffer for the sectors that cover a byte range. Returns it with its disk offset
     /// and the range's offset within it.
     fn sector_buffer(
@@ -126,21 +134,14 @@ impl FileDevice {
         let within = (offset % sector_bytes as u64) as usize;
         let start: u64 = offset - within as u64;
         let all: usize = (within + len).next_multiple_of(sector_bytes);
-        let end: u64 = start.saturating_add(all as u64);
-        if end > self.size_bytes() && end > self.measure()? {
-            return Err(io::ErrorKind::UnexpectedEof.into());
-        }
+        self.check_within(start, all)?;
         Ok((Buffer::new(all), start, within))
     }
 
     /// Selects the direct descriptor for large aligned transfers and the buffered one otherwise. The kernel
     /// keeps the two coherent.
     fn file_for(&self, bytes: &[u8], offset: u64) -> &File {
-        let is_aligned = |value: usize| value.is_multiple_of(ALIGNMENT_BYTES);
-        let is_direct = bytes.len() >= DIRECT_BYTES_MIN
-            && is_aligned(bytes.as_ptr().addr())
-            && is_aligned(bytes.len())
-            && offset.is_multiple_of(ALIGNMENT_BYTES as u64);
+        let is_direct: bool = bytes.len() >= DIRECT_BYTES_MIN && is_aligned(bytes, offset, ALIGNMENT_BYTES);
         self.direct.as_ref().filter(|_| is_direct).unwrap_or(&self.file)
     }
 
@@ -185,6 +186,13 @@ impl FileDevice {
     }
 }
 
+/// Whether direct I/O can transfer `bytes` in place, on a disk with sectors of `sector_bytes`.
+fn is_aligned(bytes: &[u8], offset: u64, sector_bytes: usize) -> bool {
+    bytes.as_ptr().addr().is_multiple_of(sector_bytes.max(ALIGNMENT_BYTES))
+        && bytes.len().is_multiple_of(sector_bytes)
+        && offset.is_multiple_of(sector_bytes as u64)
+}
+
 /// Reopens `file` with `O_DIRECT`, if that is supported.
 fn reopen_direct(file: &File) -> Option<File> {
     let mode = rustix::fs::fcntl_getfl(file).ok()? & OFlags::RWMODE;
@@ -206,6 +214,10 @@ impl Device for FileDevice {
 
     fn read_at(&self, into: &mut [u8], offset: u64) -> io::Result<()> {
         if let Some((direct, sector_bytes)) = self.direct.as_ref().zip(self.shared_sector_bytes) {
+            if is_aligned(into, offset, sector_bytes) {
+                self.check_within(offset, into.len())?;
+                return direct.read_exact_at(into, offset);
+            }
             let (mut sectors, start, within) = self.sector_buffer(offset, into.len(), sector_bytes)?;
             direct.read_exact_at(&mut sectors, start)?;
             into.copy_from_slice(&sectors[within..within + into.len()]);
@@ -216,6 +228,10 @@ impl Device for FileDevice {
 
     fn write_at(&self, from: &[u8], offset: u64) -> io::Result<()> {
         if let Some((direct, sector_bytes)) = self.direct.as_ref().zip(self.shared_sector_bytes) {
+            if is_aligned(from, offset, sector_bytes) {
+                self.check_within(offset, from.len())?;
+                return direct.write_all_at(from, offset);
+            }
             let (mut sectors, start, within) = self.sector_buffer(offset, from.len(), sector_bytes)?;
             if sectors.len() != from.len() {
                 direct.read_exact_at(&mut sectors, start)?;

@@ -7,8 +7,9 @@ use super::error::{WorkerError, system};
 use crate::namespace;
 use crate::options::MountRequest;
 
-/// The maximum size of a READ request. Several parallel reads of this size finish sooner than one large read.
-const READ_BYTES_MAX: u32 = 128 << 10;
+/// The maximum size of a READ request. Read-ahead of this size bypasses the disk's page cache, and several such
+/// reads in parallel finish sooner than one large read.
+const READ_BYTES_MAX: u32 = 512 << 10;
 
 /// Mounts in the namespace of process `caller` and negotiates the FUSE session. Unmounts again if that fails.
 pub(super) fn mount(
