@@ -362,7 +362,16 @@ fn next_difference(before: Option<&[u8]>, after: &[u8], from: usize) -> Option<s
         Some(before) => before[at..at + WORD] != after[at..at + WORD],
         None => after[at..at + WORD] != [0; WORD],
     };
-    let start = (from..after.len()).step_by(WORD).find(|at| differs(*at))?;
+    // Most of a block is unchanged, and whole lines are compared with vector instructions.
+    const LINE: usize = 128;
+    let lines = after[from..].as_chunks::<LINE>().0.iter();
+    let equal: usize = match before {
+        Some(before) => {
+            lines.zip(before[from..].as_chunks::<LINE>().0).take_while(|(new, old)| new == old).count()
+        }
+        None => lines.take_while(|line| **line == [0; LINE]).count(),
+    };
+    let start = (from + equal * LINE..after.len()).step_by(WORD).find(|at| differs(*at))?;
     let mut end = start + WORD;
     for at in (end..after.len()).step_by(WORD) {
         if differs(at) {

@@ -4,6 +4,7 @@
 //! simply returns an error. The blocks are authoritative; all other in-memory state can be derived from them.
 
 mod blocks;
+mod budget;
 pub(crate) mod cache;
 pub(crate) mod data_write;
 pub(crate) mod gate;

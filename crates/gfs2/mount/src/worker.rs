@@ -83,6 +83,7 @@ impl Inherited {
 /// Serves the file system until it is unmounted. `caller` is the ID of the process in whose mount namespace
 /// it is mounted.
 pub fn run(request: &MountRequest, caller: &str) -> ExitCode {
+    use_one_heap();
     match serve(request, caller) {
         Ok(()) => ExitCode::SUCCESS,
         Err(why) => {
@@ -90,6 +91,15 @@ pub fn run(request: &MountRequest, caller: &str) -> ExitCode {
             notify_helper(&why.to_string());
             ExitCode::from(FAILED)
         }
+    }
+}
+
+/// Any thread may evict a cached block. With glibc's heap for each thread, each heap could grow to the whole cache.
+fn use_one_heap() {
+    #[cfg(target_env = "gnu")]
+    // SAFETY: the call takes only numbers.
+    unsafe {
+        libc::mallopt(libc::M_ARENA_MAX, 1);
     }
 }
 

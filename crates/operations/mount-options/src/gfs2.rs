@@ -25,7 +25,7 @@ pub enum Setting {
     Shared(bool),
     /// `locktable=`: overrides the superblock's `CLUSTER:NAME`.
     LockTable(String),
-    /// `memory=`: the size of the metadata cache.
+    /// `memory=`: the limit for metadata in memory.
     MemoryBytes(u64),
     /// `nowait`: fail instead of waiting for quorum and the lock manager.
     NoWait,
@@ -120,7 +120,7 @@ pub static TABLE: Table<Setting> = Table::new(&[
     Row::implemented("locktable=CLUSTER:NAME", "Override the superblock; all nodes must agree", |value| {
         own(Setting::LockTable(value.to_owned()))
     }),
-    Row::implemented("memory=MIB", "Size of the metadata cache (default 256)", |value| {
+    Row::implemented("memory=MIB", "Memory for cached and journaled metadata (default 256)", |value| {
         let mib: Option<u64> = value.parse().ok().filter(|mib| (4..=1 << 20).contains(mib));
         own(Setting::MemoryBytes(mib.ok_or("4 to 1048576 MiB")? << 20))
     }),

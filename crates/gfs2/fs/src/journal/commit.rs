@@ -13,6 +13,8 @@
 
 use std::io;
 
+use block::Buffer;
+use gfs2_format::BlockSize;
 use gfs2_format::log::{FLUSH_NORMAL, UNMOUNT};
 use rustix::io::Errno;
 use threads::MutexGuard;
@@ -26,6 +28,16 @@ use crate::transaction::state::Core;
 
 /// Maximum number of contiguous blocks in one checkpoint write.
 const WRITE_BLOCKS_MAX: usize = 256;
+
+/// The largest write to the journal.
+const LOG_WRITE_BYTES_MAX: usize = 1 << 20;
+
+/// Copies blocks into one buffer that is aligned for direct I/O.
+fn gather<'a>(blocks: impl ExactSizeIterator<Item = &'a [u8]>, size: BlockSize) -> Buffer {
+    let mut bytes: Buffer = Buffer::new(blocks.len() << size.shift());
+    bytes.chunks_exact_mut(size.bytes()).zip(blocks).for_each(|(into, block)| into.copy_from_slice(block));
+    bytes
+}
 
 impl FileSystem {
     /// Commits or checkpoints if the journal is filling up. Call it periodically; set `is_due` to commit any
@@ -78,10 +90,14 @@ impl FileSystem {
     }
 
     fn write_batch(&self, batch: &Batch, flags: u32) -> io::Result<()> {
-        let (bytes, position) = batch.blocks(&self.geometry);
+        let (logged, position) = batch.blocks(&self.geometry);
         let size = self.geometry.block;
-        let blocks = (bytes.len() >> size.shift()) as u64;
-        self.journal_writer.write(&*self.device, size, position, &bytes)?;
+        let mut blocks: u64 = 0;
+        for run in logged.chunks(LOG_WRITE_BYTES_MAX >> size.shift()) {
+            let bytes: Buffer = gather(run.iter().map(|block| &**block), size);
+            self.journal_writer.write(&*self.device, size, position + blocks, &bytes)?;
+            blocks += run.len() as u64;
+        }
         self.journal_writer.flush(&*self.device)?;
         let journal = self.journal_writer.journal()?;
         let (header, position) = {
@@ -115,7 +131,7 @@ impl FileSystem {
                 .take(WRITE_BLOCKS_MAX)
                 .take_while(|((addr, _), next)| addr == next)
                 .count();
-            let bytes = rest[..run].iter().map(|(_, block)| &**block).collect::<Vec<_>>().concat();
+            let bytes: Buffer = gather(rest[..run].iter().map(|(_, block)| &**block), size);
             let written = self.device.write_at(&bytes, first << size.shift());
             written.map_err(|why| self.withdraw(format!("cannot write block {first}: {why}")))?;
             rest = &rest[run..];
@@ -182,14 +198,14 @@ impl FileSystem {
         }
     }
 
-    /// Commits if the running transaction is large, or is non-empty and `is_due` is set. Checkpoints if the
-    /// journal is half full.
+    /// Commits if the running transaction is large, or is non-empty and `is_due` is set. Checkpoints if that
+    /// is due.
     pub(crate) fn flush_if_due(&self, is_due: bool) -> Result<(), Error> {
         let core = self.core()?;
         let (wants_commit, wants_checkpoint) = match core.log() {
             // The disk must not change while the file system is frozen.
             Some(_) if core.gate.is_frozen() => return Ok(()),
-            Some(log) => (is_due && log.is_dirty() || core.wants_commit(), log.wants_checkpoint()),
+            Some(log) => (is_due && log.is_dirty() || core.wants_commit(), core.wants_checkpoint()),
             None => return Ok(()),
         };
         drop(core);

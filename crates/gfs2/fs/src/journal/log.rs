@@ -11,6 +11,7 @@
 //!
 //! *Invariant:* the running transaction always fits into the free space between `head` and `tail`.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use gfs2_format::log::{DescriptorKind, LogDescriptor, LogHeader, UNMOUNT};
@@ -182,6 +183,16 @@ impl Log {
         self.head - self.checkpointed > self.blocks() / 2
     }
 
+    /// The number of blocks that the running transaction keeps in memory.
+    pub fn running_blocks(&self) -> usize {
+        self.running.len()
+    }
+
+    /// The number of blocks that stay in memory until the next checkpoint.
+    pub fn pending_blocks(&self) -> usize {
+        self.pending.len()
+    }
+
     /// Closes the running transaction and reserves its journal space. `block` returns the contents of a
     /// modified block.
     pub fn begin_commit(&mut self, geometry: &Geometry, mut block: impl FnMut(u64) -> Block) -> Batch {
@@ -271,28 +282,30 @@ impl Batch {
         &self.metadata
     }
 
-    /// Serializes the descriptors, blocks and revokes, and returns them with their journal position. The log
+    /// Returns the descriptors, blocks and revokes, one journal block each, and the position of the first. The log
     /// header must follow them.
-    pub fn blocks(&self, geometry: &Geometry) -> (Vec<u8>, u64) {
-        let mut out = Vec::new();
+    pub fn blocks(&self, geometry: &Geometry) -> (Vec<Cow<'_, [u8]>>, u64) {
+        let mut out: Vec<Cow<'_, [u8]>> = Vec::new();
         let size = geometry.block.bytes();
         for chunk in self.metadata.chunks(geometry.descriptor_pointers) {
-            let addresses = chunk.iter().map(|(addr, _)| [*addr]);
-            push_descriptor(&mut out, size, DescriptorKind::Metadata, chunk.len(), addresses.flatten());
-            chunk.iter().for_each(|(_, block)| out.extend_from_slice(block));
+            let addresses = chunk.iter().map(|(addr, _)| *addr);
+            out.push(descriptor(size, DescriptorKind::Metadata, chunk.len(), addresses).into());
+            out.extend(chunk.iter().map(|(_, block)| Cow::Borrowed(&**block)));
         }
         for chunk in self.data.chunks(geometry.descriptor_pointers / 2) {
             let words = chunk.iter().map(|(addr, block)| [*addr, u64::from(is_escaped(block))]);
-            push_descriptor(&mut out, size, DescriptorKind::JournaledData, chunk.len(), words.flatten());
+            out.push(descriptor(size, DescriptorKind::JournaledData, chunk.len(), words.flatten()).into());
             for (_, block) in chunk {
-                let at = out.len();
-                out.extend_from_slice(block);
+                let mut logged: Cow<'_, [u8]> = Cow::Borrowed(block);
                 if is_escaped(block) {
-                    out[at..at + 4].fill(0);
+                    logged.to_mut()[..4].fill(0);
                 }
+                out.push(logged);
             }
         }
-        self.push_revokes(&mut out, geometry);
+        let mut revokes: Vec<u8> = Vec::new();
+        self.push_revokes(&mut revokes, geometry);
+        out.extend(revokes.chunks(size).map(|block| block.to_vec().into()));
         (out, self.first)
     }
 
@@ -357,15 +370,15 @@ fn is_escaped(block: &[u8]) -> bool {
     block.starts_with(&MAGIC.to_be_bytes())
 }
 
-fn push_descriptor(
-    out: &mut Vec<u8>,
+fn descriptor(
     block_bytes: usize,
     kind: DescriptorKind,
     blocks: usize,
     words: impl Iterator<Item = u64>,
-) {
-    let begin = out.len();
+) -> Vec<u8> {
+    let mut out: Vec<u8> = Vec::with_capacity(block_bytes);
     out.extend_from_slice(LogDescriptor::new(kind, blocks as u32 + 1, blocks as u32).as_bytes());
     words.for_each(|word| out.extend_from_slice(&word.to_be_bytes()));
-    out.resize(begin + block_bytes, 0);
+    out.resize(block_bytes, 0);
+    out
 }

@@ -50,7 +50,7 @@ impl FileSystem {
                 Ok(Completed { value, writes, record }) => {
                     self.hold_reply_glocks(&mut core);
                     let generation = core.log.as_ref().map_or(0, Log::generation);
-                    let is_due = core.is_due();
+                    let (is_due, is_overdue): (bool, bool) = (core.is_due(), core.is_overdue());
                     let quotas_to_sync = core.quotas.complete();
                     if !writes.is_empty() {
                         // Register the writes under the mutex, before another thread can commit the
@@ -66,7 +66,7 @@ impl FileSystem {
                     } else {
                         drop(core);
                     }
-                    if is_due && !self.journal_writer.wake_thread() {
+                    if is_due && (!self.journal_writer.wake_thread() || is_overdue) {
                         self.flush_if_due(false)?;
                     }
                     if !quotas_to_sync.is_empty() {

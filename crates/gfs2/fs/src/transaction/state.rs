@@ -9,6 +9,7 @@ use gfs2_format::dinode::{DINODE_BYTES, Dinode};
 use gfs2_format::quota::StatfsChange;
 use zerocopy::IntoBytes;
 
+use super::budget::Budget;
 use super::cache::{Block, BufferCache, BufferState};
 use super::gate::{Closure, WriteGate};
 use crate::glock::name::{LockKind, LockName};
@@ -55,6 +56,7 @@ pub(crate) struct Core {
     pub glocks: Option<GlockTable>,
     /// The inode number of the root directory.
     pub root: u64,
+    budget: Budget,
     pub(super) cache: BufferCache,
     /// This node's journal state. `None` on a spectator mount and after unmount.
     pub(super) log: Option<Log>,
@@ -68,9 +70,11 @@ pub(crate) struct Core {
 
 impl Core {
     pub fn new(geometry: Geometry, blocks_max: usize) -> Self {
+        let budget: Budget = Budget::new(blocks_max);
         Self {
             geometry,
-            cache: BufferCache::new(blocks_max),
+            budget,
+            cache: BufferCache::new(budget.cached_max()),
             log: None,
             redo: None,
             gate: WriteGate::default(),
@@ -146,17 +150,33 @@ impl Core {
         self.log.is_some() && self.gate.check_open().is_ok()
     }
 
-    /// Returns whether the running transaction has grown large enough, in the journal or the redo log, to be
+    /// Returns whether the running transaction has grown large enough, in the journal, in memory or in the redo log, to be
     /// committed.
     pub fn wants_commit(&self) -> bool {
         // The redo log's size is that of the last transaction until the next one has a record.
         let fills_redo: bool = self.redo.as_ref().is_some_and(RedoLog::is_half_full);
-        self.log.as_ref().is_some_and(|log| log.wants_commit(&self.geometry) || fills_redo && log.is_dirty())
+        self.log.as_ref().is_some_and(|log| {
+            log.wants_commit(&self.geometry)
+                || fills_redo && log.is_dirty()
+                || log.running_blocks() > self.budget.commit_above()
+        })
+    }
+
+    /// Returns whether the committed blocks take too much of the journal or of memory.
+    pub fn wants_checkpoint(&self) -> bool {
+        self.log.as_ref().is_some_and(|log| {
+            log.wants_checkpoint() || log.pending_blocks() > self.budget.checkpoint_above()
+        })
+    }
+
+    /// Returns whether the background commits have fallen so far behind that operations must wait for them.
+    pub fn is_overdue(&self) -> bool {
+        self.log.as_ref().is_some_and(|log| log.running_blocks() > self.budget.wait_above())
     }
 
     /// Returns whether a commit or a checkpoint is due.
     pub fn is_due(&self) -> bool {
-        self.wants_commit() || self.log.as_ref().is_some_and(Log::wants_checkpoint)
+        self.wants_commit() || self.wants_checkpoint()
     }
 
     /// Modifies a block of one of this node's system files, such as `statfs_change`, during a journal commit
@@ -213,6 +233,7 @@ impl Core {
                 self.rgrps.reset_free_run_hint(*addr);
             }
         }
+        self.shrink();
     }
 
     /// Records that the blocks from `Log::begin_checkpoint` were written in place, which lets the cache evict them.

@@ -6,6 +6,7 @@ mod disk;
 mod grow;
 mod images;
 mod manifest;
+mod memory;
 mod model;
 mod operations;
 mod shared;
