@@ -22,7 +22,7 @@ use crate::driver::is_zero;
 const PIECE_BYTES: u64 = 1 << 20;
 
 /// A discard shorter than this is always verified by reading the range back, because disks tend to ignore
-/// small discards. The engine never issues a discard longer than this.
+/// small discards.
 const TRUSTED_BYTES: u64 = EXTENT_SECTORS * units::SECTOR_BYTES;
 
 /// Size of the block used to test whether discarded blocks read as zeroes.

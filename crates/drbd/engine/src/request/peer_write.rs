@@ -16,7 +16,7 @@ use crate::request::range_locks::LockOwner;
 use crate::resource::{OnDurable, Resource};
 
 /// The largest discard accepted from the peer (`DRBD_MAX_BATCH_BIO_SIZE`).
-const DISCARD_BYTES_MAX: u64 = 128 << 20;
+pub(crate) const DISCARD_BYTES_MAX: u64 = 128 << 20;
 
 /// The data socket is not read while this many of the peer's requests are in flight.
 const PEER_REQUESTS_MAX: usize = 4096;

@@ -1,10 +1,13 @@
 //! Accepts application requests, and starts them in order when the state allows it. Upstream: drbd_req.c.
 
+use drbd_format::activity_log::EXTENT_SECTORS;
 use drbd_format::names::Role;
+use units::{SECTOR_BYTES, SectorRange};
 
 use crate::event::{Action, IoRequest, IoRequestId, Payload, RequestError};
 use crate::request::app_requests::QueuedRequest;
 use crate::request::fragment::WriteKind;
+use crate::request::peer_write::DISCARD_BYTES_MAX;
 use crate::request::write::split_at_extents;
 use crate::resource::Resource;
 use crate::state::suspended::SuspendedIoPolicy;
@@ -59,19 +62,21 @@ impl Resource {
                 self.begin_write(volume, request, payload, WriteKind::Write { fua }, [range].into_iter());
             }
             IoRequest::Flush => self.begin_flush(volume, Some(request)),
-            IoRequest::Discard(range) => {
-                self.begin_write(volume, request, None, WriteKind::Discard, split_at_extents(range));
-            }
+            IoRequest::Discard(range) => self.begin_zeroing(volume, request, WriteKind::Discard, range),
             IoRequest::WriteZeroes { range, may_unmap } => {
-                self.begin_write(
-                    volume,
-                    request,
-                    None,
-                    WriteKind::Zeroes { may_unmap },
-                    split_at_extents(range),
-                );
+                self.begin_zeroing(volume, request, WriteKind::Zeroes { may_unmap }, range);
             }
         }
+    }
+
+    /// Splits a discard into fragments that need at most half of the activity log. Without a local disk the peer
+    /// logs them, and the size of its log is unknown.
+    fn begin_zeroing(&mut self, volume: u16, request: IoRequestId, kind: WriteKind, range: SectorRange) {
+        let slots: Option<u32> =
+            self.devices.get(&volume).and_then(|device| Some(device.disk.as_ref()?.superblock.al_extents));
+        let extents: u64 =
+            u64::from(slots.unwrap_or(0) / 2).clamp(1, DISCARD_BYTES_MAX / SECTOR_BYTES / EXTENT_SECTORS);
+        self.begin_write(volume, request, None, kind, split_at_extents(range, extents));
     }
 
     pub(crate) fn fail_request(

@@ -15,17 +15,16 @@ use crate::event::{Action, IoFault, IoRequestId, Payload, RequestError, Slice, T
 use crate::request::disk_ops::DiskOpKind;
 use crate::request::fragment::{IoState, WriteFragment, WriteKind};
 use crate::request::range_locks::LockOwner;
-use crate::request::write_packets::WritePackets;
+use crate::request::write_packets::{WritePackets, discard_sectors_max, pieces};
 use crate::resource::{DurableWaiter, OnDurable, Resource};
 use crate::state::State;
 
-/// Splits a range at extent boundaries, so that a long discard never needs more activity log slots than
-/// exist.
-pub(crate) fn split_at_extents(range: SectorRange) -> impl Iterator<Item = SectorRange> {
+/// Splits a range at the multiples of `extents` extents.
+pub(crate) fn split_at_extents(range: SectorRange, extents: u64) -> impl Iterator<Item = SectorRange> {
     let mut start = range.start;
     std::iter::from_fn(move || {
         (start < range.end()).then(|| {
-            let border = (start / EXTENT_SECTORS + 1) * EXTENT_SECTORS;
+            let border = (start + 1).next_multiple_of(extents * EXTENT_SECTORS);
             let piece = SectorRange::new(start, border.min(range.end()) - start);
             start = piece.end();
             piece
@@ -129,8 +128,11 @@ impl Resource {
                 && disk.bitmap.set_range(range) > 0
                 && conn == C::Ahead
             {
-                let missed: Packet = Packet::OutOfSync { sector: range.start, blksize: range.bytes() as u32 };
-                connection.send(ctx, volume, missed, None);
+                for piece in pieces(range, discard_sectors_max(&connection.agreed())) {
+                    let missed: Packet =
+                        Packet::OutOfSync { sector: piece.start, blksize: piece.bytes() as u32 };
+                    connection.send(ctx, volume, missed, None);
+                }
             }
             ctx.out.push(fragment.kind().disk_action(tag, volume, range, data, may_unmap));
         } else if let Some(disk) = &mut device.disk {

@@ -1,6 +1,7 @@
 //! Encodes application writes as the packets that the negotiated protocol version supports.
 
 use drbd_api::admin::ReplicationProtocol;
+use drbd_format::activity_log::EXTENT_SECTORS;
 use drbd_format::wire::{Agreed, Data, DataFlags, Features, Packet};
 use units::SectorRange;
 
@@ -10,6 +11,7 @@ use crate::connection::transfer_log::SentWrite;
 use crate::context::Context;
 use crate::event::{Action, Payload, Slice, Tag};
 use crate::request::fragment::{WriteFragment, WriteKind};
+use crate::request::peer_write::DISCARD_BYTES_MAX;
 
 /// The packet type that carries a write.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -64,8 +66,12 @@ impl WritePackets {
             WriteKind::Discard | WriteKind::Zeroes { .. } => (PacketKind::Data, flags),
         };
         let is_zero_filled = kind == PacketKind::Data && !matches!(fragment.kind(), WriteKind::Write { .. });
-        let sectors_max =
-            if kind == PacketKind::Data { u64::from(agreed.bio_bytes_max()) / 512 } else { u64::MAX };
+        let sectors_max: u64 = match kind {
+            PacketKind::Data => u64::from(agreed.bio_bytes_max()) / 512,
+            _ if fragment.has_extents() => discard_sectors_max(agreed),
+            // Without a local disk, the peer needs an activity log slot for each extent of a packet.
+            _ => EXTENT_SECTORS,
+        };
         Self { kind, block_id: tag.0, flags: known_flags(flags, agreed), is_zero_filled, sectors_max }
     }
 
@@ -111,6 +117,18 @@ impl WritePackets {
         if let Some(payload) = zeroes {
             ctx.out.push(Action::Release { payload });
         }
+    }
+}
+
+/// The longest range that the peer accepts in a packet without data. Old kernels ignore a longer `P_OUT_OF_SYNC`.
+pub(crate) fn discard_sectors_max(agreed: &Agreed) -> u64 {
+    // Long discards came with WRITE SAME, in DRBD 8.4.7.
+    if agreed.has(Features::WSAME) {
+        DISCARD_BYTES_MAX / 512
+    } else if agreed.has(Features::TRIM) {
+        EXTENT_SECTORS
+    } else {
+        u64::from(agreed.bio_bytes_max()) / 512
     }
 }
 

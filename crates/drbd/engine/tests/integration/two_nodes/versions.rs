@@ -1,5 +1,6 @@
 //! Tests of the packet types and sizes used with older protocol versions.
 
+use drbd_api::admin::{NetOptions, ReplicationProtocol};
 use drbd_engine::event::{AdminCommand, Event, IoRequest, IoRequestId, Payload};
 use drbd_format::names::{ConnectionState as C, DiskState as D};
 use drbd_format::wire::{DataFlags, Packet};
@@ -10,7 +11,10 @@ use crate::two_nodes::pair::Pair;
 /// Returns two simulated DRBD nodes that are connected and UpToDate. Node 1 offers at most protocol
 /// `version`, so both use that version.
 fn in_sync(seed: u64, version: u32) -> Pair {
-    let mut pair = Pair::without_disk_faults(seed);
+    synced(Pair::without_disk_faults(seed), version)
+}
+
+fn synced(mut pair: Pair, version: u32) -> Pair {
     pair.nodes[1].engine.limit_protocol(version);
     pair.until((C::Connected, D::Inconsistent, D::Inconsistent));
     pair.command(0, AdminCommand::Primary { volume: 0, force: true });
@@ -58,6 +62,42 @@ fn a_write_goes_in_packets_that_the_version_can_carry() {
         assert_eq!(acks.count(), packets, "version {version}");
         assert_eq!(pair.nodes[0].engine.leftovers(), None, "version {version}");
     }
+}
+
+#[test]
+fn a_discard_is_split_at_extents_only_if_the_peer_must_log_it() {
+    let mut pair = in_sync(1, 101);
+    for (number, trims) in [(1_000_001, 1), (1_000_002, 3)] {
+        pair.sent.clear();
+        submit(&mut pair, number, IoRequest::Discard(SectorRange::new(0, 17_000)));
+        settle(&mut pair);
+        assert_eq!(pair.sent.iter().filter(|(_, p)| matches!(p, Packet::Trim { .. })).count(), trims);
+        assert_eq!(pair.completed.last(), Some(&(IoRequestId(number), true)));
+        pair.run_command(0, AdminCommand::Detach { volume: 0 });
+    }
+}
+
+#[test]
+fn an_old_peer_that_is_behind_learns_of_a_discard_in_pieces_that_it_accepts() {
+    let pull_ahead = NetOptions {
+        protocol: ReplicationProtocol::A,
+        on_congestion: 1,
+        congestion_fill_sectors: 8,
+        ..NetOptions::default()
+    };
+    let mut pair = Pair::of(1, 1, &pull_ahead);
+    pair.is_reliable = true;
+    let mut pair = synced(pair, 100);
+    pair.hung = Some(1);
+    submit(&mut pair, 1_000_001, IoRequest::Write { range: SectorRange::new(17_000, 16), fua: false });
+    settle(&mut pair);
+    submit(&mut pair, 1_000_002, IoRequest::Discard(SectorRange::new(0, 16_384)));
+    settle(&mut pair);
+    let missed = pair
+        .sent
+        .iter()
+        .filter_map(|(_, p)| if let Packet::OutOfSync { blksize, .. } = p { Some(*blksize) } else { None });
+    assert_eq!(Vec::from_iter(missed), [1 << 20; 8]);
 }
 
 /// A discard is sent as explicit zeroes unless the peer supports `P_TRIM`.
