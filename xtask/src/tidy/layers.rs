@@ -70,6 +70,7 @@ const LAYERS: &[(Layer, &[&str])] = &[
             "os",
             "threads",
             "tls",
+            "ublk",
         ],
     ),
     (
@@ -143,6 +144,7 @@ const WITHIN_LAYER: &[(&str, &str)] = &[
     ("observe", "control"),
     ("observe", "os"),
     ("threads", "os"),
+    ("ublk", "block"),
 ];
 
 /// The permitted dependencies on engine crates (state machines without I/O): pairs of a crate and an

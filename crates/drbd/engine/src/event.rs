@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use drbd_api::admin::{ConnectParams, DiskOptions, NetOptions, Refusal, ResizeParams, ResourceOptions};
 use drbd_format::activity_log::Transaction;
 use drbd_format::auth::Digest;
-use drbd_format::bitmap::Bitmap;
+use drbd_format::bitmap::{Bitmap, Page};
 use drbd_format::meta::{DiskSizes, Layout, Placement, SuperBlock};
 use drbd_format::wire::{Agreed, Packet};
 use units::SectorRange;
@@ -327,7 +327,7 @@ pub enum MetaBlock {
     BitmapPage {
         /// The index of the page within the bitmap.
         page: u32,
-        bytes: Box<[u8; 4096]>,
+        bits: Page,
     },
 }
 
@@ -418,6 +418,13 @@ pub enum Action {
         packet: Packet,
         /// The data that follows the packet's body.
         data: Option<Slice>,
+    },
+    /// Queues the packets of a whole bitmap. The driver may encode each only when the socket has room for it.
+    SendBitmap {
+        socket: SocketId,
+        volume: u16,
+        bitmap: Bitmap,
+        use_rle: bool,
     },
     /// Sets the protocol version and features that both sockets use from the next packet on.
     Agree {

@@ -5,13 +5,17 @@
 //!
 //! Upstream: drbd_bitmap.c, `__drbd_change_sync` (drbd_actlog.c).
 
+mod page;
 mod run_length;
+#[cfg(test)]
+mod tests;
 mod transfer;
 
 use units::SectorRange;
 
 use crate::Malformed;
 
+pub use page::Page;
 pub use run_length::RunLengthCode;
 pub use transfer::{BitmapReceiver, BitmapSender};
 
@@ -23,13 +27,14 @@ pub const PAGE_BYTES: usize = 4096;
 
 const WORDS_PER_PAGE: usize = PAGE_BYTES / 8;
 
-/// A device's out-of-sync bitmap, which also tracks the pages that must be written to disk.
+/// A device's out-of-sync bitmap, which also tracks the pages that must be written to disk. Only pages
+/// with both set and clear bits take memory, and a clone shares them.
 ///
 /// Invariants: the bits from `bits` on are zero; `set` is the number of set bits; a page that has changed
 /// since its last `load_page` or `take_dirty_page` is marked in `dirty`.
 #[derive(Clone)]
 pub struct Bitmap {
-    words: Vec<u64>,
+    pages: Vec<Page>,
     bits: u64,
     device_sectors: u64,
     set: u64,
@@ -53,10 +58,16 @@ impl Bitmap {
     /// Creates a clear bitmap for a device of `sectors` sectors. The last block may be partial.
     pub fn of_device(sectors: u64) -> Self {
         let bits = sectors.div_ceil(SECTORS_PER_BIT);
-        let words = bits.div_ceil(64) as usize;
-        let pages = words.div_ceil(WORDS_PER_PAGE);
+        let pages = bits.div_ceil(Page::BITS) as usize;
         let dirty = vec![false; pages];
-        Self { words: vec![0; words], bits, device_sectors: sectors, set: 0, dirty, dirty_from: pages }
+        Self {
+            pages: vec![Page::uniform(false); pages],
+            bits,
+            device_sectors: sectors,
+            set: 0,
+            dirty,
+            dirty_from: pages,
+        }
     }
 
     /// Returns the length of the bitmap, which is the device size in 4 KiB blocks.
@@ -66,7 +77,11 @@ impl Bitmap {
 
     /// Returns the length of the bitmap in 64-bit words.
     pub fn words(&self) -> u64 {
-        self.words.len() as u64
+        self.bits.div_ceil(64)
+    }
+
+    fn word(&self, at: usize) -> u64 {
+        self.pages[at / WORDS_PER_PAGE].words()[at % WORDS_PER_PAGE]
     }
 
     /// Returns the number of set bits, that is, of blocks that are out of sync.
@@ -76,33 +91,35 @@ impl Bitmap {
 
     /// Whether block `bit` is out of sync. False beyond the end of the device.
     pub fn is_set(&self, bit: u64) -> bool {
-        self.words.get((bit / 64) as usize).is_some_and(|word| word >> (bit % 64) & 1 != 0)
+        bit < self.bits && self.word((bit / 64) as usize) >> (bit % 64) & 1 != 0
     }
 
     /// Returns the first set bit at or after `from`.
     pub fn next_set(&self, from: u64) -> Option<u64> {
-        self.next(from, 0)
+        self.find(from, self.bits, true)
     }
 
     /// Returns the first clear bit at or after `from`.
     pub fn next_clear(&self, from: u64) -> Option<u64> {
-        self.next(from, !0)
+        self.find(from, self.bits, false)
     }
 
-    /// Returns the first bit at or after `from` that is set after XOR with `invert`.
-    fn next(&self, from: u64, invert: u64) -> Option<u64> {
-        if from >= self.bits {
-            return None;
+    /// Returns the first bit in `from..to` that equals `is_set`.
+    fn find(&self, mut from: u64, to: u64, is_set: bool) -> Option<u64> {
+        let to: u64 = to.min(self.bits);
+        let (invert, count_without): (u64, u64) = if is_set { (0, 0) } else { (!0, Page::BITS) };
+        while from < to {
+            if self.pages[(from / Page::BITS) as usize].count() == count_without {
+                from = (from + 1).next_multiple_of(Page::BITS);
+                continue;
+            }
+            let rest: u64 = (self.word((from / 64) as usize) ^ invert) >> (from % 64);
+            if rest != 0 {
+                return Some(from + u64::from(rest.trailing_zeros())).filter(|&bit| bit < to);
+            }
+            from = (from + 1).next_multiple_of(64);
         }
-        let first = (from / 64) as usize;
-        let head = (self.words[first] ^ invert) & (!0 << (from % 64));
-        let (at, word) = if head != 0 {
-            (first, head)
-        } else {
-            let rest = self.words[first + 1..].iter().position(|&word| word ^ invert != 0)?;
-            (first + 1 + rest, self.words[first + 1 + rest] ^ invert)
-        };
-        Some(at as u64 * 64 + u64::from(word.trailing_zeros())).filter(|&bit| bit < self.bits)
+        None
     }
 
     /// Sets the bit of every block that `range` touches. Returns the number of bits that changed.
@@ -119,41 +136,48 @@ impl Bitmap {
     pub fn clear_range(&mut self, range: SectorRange) -> u64 {
         let end = range.start.saturating_add(range.count);
         let end_bit = if end >= self.device_sectors { self.bits } else { end / SECTORS_PER_BIT };
-        self.change_bits(range.start.div_ceil(SECTORS_PER_BIT), end_bit, |word, mask| word & !mask)
+        self.change_bits(range.start.div_ceil(SECTORS_PER_BIT), end_bit, false)
     }
 
     /// Sets the bits in `from..to`, and returns the number that changed.
     fn set_bits(&mut self, from: u64, to: u64) -> u64 {
-        self.change_bits(from, to, |word, mask| word | mask)
+        self.change_bits(from, to, true)
     }
 
-    /// Applies `change(word, mask)` to each word of the bit range, and returns the number of bits that
-    /// changed.
-    fn change_bits(&mut self, from: u64, to: u64, change: impl Fn(u64, u64) -> u64) -> u64 {
-        let to = to.min(self.bits);
-        if from >= to {
-            return 0;
+    /// Sets or clears the bits in `from..to`, and returns the number that changed.
+    fn change_bits(&mut self, mut from: u64, to: u64, is_set: bool) -> u64 {
+        let (to, before): (u64, u64) = (to.min(self.bits), self.set);
+        while from < to {
+            if from.is_multiple_of(Page::BITS) && to - from >= Page::BITS {
+                self.replace_page((from / Page::BITS) as usize, Page::uniform(is_set));
+                from += Page::BITS;
+                continue;
+            }
+            let (at, end): (usize, u64) = ((from / 64) as usize, (from + 1).next_multiple_of(64).min(to));
+            let mask: u64 = !0 >> (64 - (end - from)) << (from % 64);
+            self.replace(at, if is_set { self.word(at) | mask } else { self.word(at) & !mask });
+            from = end;
         }
-        let (first, last) = ((from / 64) as usize, ((to - 1) / 64) as usize);
-        let mut changed = 0;
-        for at in first..=last {
-            let low = if at == first { !0 << (from % 64) } else { !0 };
-            let high = if at == last { !0 >> (63 - (to - 1) % 64) } else { !0 };
-            changed += self.replace(at, change(self.words[at], low & high));
+        self.set.abs_diff(before)
+    }
+
+    fn replace_page(&mut self, at: usize, page: Page) {
+        if page != self.pages[at] {
+            self.set = self.set - self.pages[at].count() + page.count();
+            self.pages[at] = page;
+            self.mark_dirty(at);
         }
-        changed
     }
 
     /// Replaces the 64-bit bitmap word at index `at`, updates the number of set bits, and marks its page
-    /// dirty if it changed. Returns the number of bits that changed.
-    fn replace(&mut self, at: usize, word: u64) -> u64 {
-        let old = std::mem::replace(&mut self.words[at], word);
-        let changed = u64::from((old ^ word).count_ones());
-        if changed != 0 {
+    /// dirty if it changed.
+    fn replace(&mut self, at: usize, word: u64) {
+        let old: u64 = self.word(at);
+        if word != old {
+            self.pages[at / WORDS_PER_PAGE].set_word(at % WORDS_PER_PAGE, word);
             self.set = self.set - u64::from(old.count_ones()) + u64::from(word.count_ones());
             self.mark_dirty(at / WORDS_PER_PAGE);
         }
-        changed
     }
 
     /// Marks the whole device as out of sync.
@@ -161,15 +185,8 @@ impl Bitmap {
         self.set_bits(0, self.bits);
     }
 
-    /// Sets every bit that is set in `other`, up to the length of the shorter bitmap.
-    pub fn merge(&mut self, other: &Self) {
-        for at in 0..self.words.len().min(other.words.len()) {
-            self.or_word(at, other.words[at]);
-        }
-    }
-
     fn or_word(&mut self, at: usize, word: u64) {
-        self.replace(at, self.words[at] | word & self.valid(at));
+        self.replace(at, self.word(at) | word & self.valid(at));
     }
 
     /// Returns the mask of the bits in word `at` that lie within the device.
@@ -204,7 +221,7 @@ impl Bitmap {
     /// Whether any block that `range` touches is out of sync.
     pub fn any_set(&self, range: SectorRange) -> bool {
         let end = range.end().div_ceil(SECTORS_PER_BIT);
-        self.next_set(range.start / SECTORS_PER_BIT).is_some_and(|bit| bit < end)
+        self.find(range.start / SECTORS_PER_BIT, end, true).is_some()
     }
 
     /// Returns a copy for a device of `sectors` sectors. Added blocks are out of sync, and all pages are
@@ -212,11 +229,14 @@ impl Bitmap {
     pub fn resized(&self, sectors: u64) -> Self {
         let mut new = Self::of_device(sectors);
         new.set_all();
-        let kept = self.words.len().min(new.words.len());
+        let whole: usize = (self.bits.min(new.bits) / Page::BITS) as usize;
+        for (at, page) in self.pages[..whole].iter().enumerate() {
+            new.replace_page(at, page.clone());
+        }
         // The last old word may cover both old and added blocks.
-        for (at, &word) in self.words[..kept].iter().enumerate() {
+        for at in whole * WORDS_PER_PAGE..self.words().min(new.words()) as usize {
             let beyond_old = !self.valid(at);
-            new.replace(at, (word | beyond_old) & new.valid(at));
+            new.replace(at, (self.word(at) | beyond_old) & new.valid(at));
         }
         if self.device_sectors < sectors && self.bits > 0 {
             // If the last block was partial, it has grown.
@@ -237,7 +257,7 @@ impl Bitmap {
         // A partial last block that was in sync stays in sync.
         let tail = self.device_sectors / SECTORS_PER_BIT;
         let first_new = if self.is_set(tail) { tail + 1 } else { tail };
-        new.change_bits(first_new, new.bits, |word, mask| word & !mask);
+        new.change_bits(first_new, new.bits, false);
         new
     }
 
@@ -246,39 +266,33 @@ impl Bitmap {
         self.dirty_from = self.dirty_from.min(page);
     }
 
-    /// Returns the word indexes of `page`. The range is empty beyond the end of the bitmap.
-    fn page_words(&self, page: u64) -> std::ops::Range<usize> {
-        let first = (page as usize).saturating_mul(WORDS_PER_PAGE).min(self.words.len());
-        first..self.words.len().min(first + WORDS_PER_PAGE)
-    }
-
-    /// Returns the on-disk bytes of `page`, padded with zeroes.
-    pub fn page(&self, page: u64) -> [u8; PAGE_BYTES] {
-        let mut bytes = [0; PAGE_BYTES];
-        for (out, word) in bytes.chunks_exact_mut(8).zip(&self.words[self.page_words(page)]) {
-            out.copy_from_slice(&word.to_le_bytes());
-        }
-        bytes
+    /// Returns a snapshot of `page`. It is clear beyond the end of the bitmap.
+    pub fn page(&self, page: u64) -> Page {
+        self.pages.get(page as usize).cloned().unwrap_or_else(|| Page::uniform(false))
     }
 
     /// Replaces `page` with bytes read from disk, and marks it clean. Bits beyond the end of the device are
     /// ignored, and missing bytes count as zero.
     pub fn load_page(&mut self, page: u64, bytes: &[u8]) {
-        let mut chunks = bytes.chunks(8).map(word_of);
-        for at in self.page_words(page) {
-            let word = chunks.next().unwrap_or(0) & self.valid(at);
-            self.replace(at, word);
+        if page >= self.pages() {
+            return;
         }
-        if let Some(dirty) = self.dirty.get_mut(page as usize) {
-            *dirty = false;
+        let mut words: [u64; WORDS_PER_PAGE] = [0; _];
+        let indexes: std::ops::Range<usize> = page as usize * WORDS_PER_PAGE..self.words() as usize;
+        for ((word, chunk), at) in words.iter_mut().zip(bytes.chunks(8)).zip(indexes) {
+            *word = word_of(chunk) & self.valid(at);
         }
+        self.replace_page(page as usize, Page::from_words(&words));
+        self.dirty[page as usize] = false;
     }
 
     /// Serializes the words from `from_word` on, up to `max_bytes`. The result is empty at the end of the
     /// bitmap.
     pub fn words_bytes(&self, from_word: u64, max_bytes: usize) -> Vec<u8> {
-        let from = (from_word.min(self.words())) as usize;
-        self.words[from..].iter().take(max_bytes / 8).flat_map(|word| word.to_le_bytes()).collect()
+        (from_word..self.words())
+            .take(max_bytes / 8)
+            .flat_map(|at| self.word(at as usize).to_le_bytes())
+            .collect()
     }
 
     /// Merges words from the peer into the bitmap, and returns the index of the next word. Bits beyond the
@@ -304,6 +318,9 @@ impl Bitmap {
 
 /// Reads a little-endian word from up to 8 bytes.
 fn word_of(bytes: &[u8]) -> u64 {
+    if let Ok(whole) = bytes.try_into() {
+        return u64::from_le_bytes(whole);
+    }
     let mut word = [0; 8];
     word[..bytes.len()].copy_from_slice(bytes);
     u64::from_le_bytes(word)

@@ -5,13 +5,16 @@ use std::io;
 use drbd_engine::event::FoundDisk;
 use drbd_format::Malformed;
 use drbd_format::activity_log::{EXTENT_SECTORS, replay};
-use drbd_format::bitmap::Bitmap;
+use drbd_format::bitmap::{Bitmap, PAGE_BYTES};
 use drbd_format::meta::{DiskSizes, Layout, Placement, SUPER_BLOCK_BYTES, SuperBlock};
 use thiserror::Error;
 
 /// Largest activity log that is read. A superblock can declare up to 16 GiB, but drbdmeta creates at most 4
 /// MiB.
 const LOG_BYTES_MAX: u64 = 64 << 20;
+
+/// The number of bitmap pages in one read.
+const PAGES_PER_READ: u64 = 256;
 
 /// A function that fills a buffer from the meta-data disk, starting at a byte offset.
 pub type ReadAt<'a> = &'a mut dyn FnMut(u64, &mut [u8]) -> io::Result<()>;
@@ -73,10 +76,11 @@ pub fn read_disk_state(
     };
     let sectors = superblock.la_size_sectors.min(layout.usable_sectors);
     let mut bitmap = Bitmap::of_device(sectors);
-    let mut page_bytes = vec![0; drbd_format::bitmap::PAGE_BYTES];
-    for page in 0..bitmap.pages() {
-        at(layout.bm_offset_bytes + page * 4096, &mut page_bytes)?;
-        bitmap.load_page(page, &page_bytes);
+    let mut bytes: Vec<u8> = Vec::new();
+    for first in (0..bitmap.pages()).step_by(PAGES_PER_READ as usize) {
+        bytes.resize((bitmap.pages() - first).min(PAGES_PER_READ) as usize * PAGE_BYTES, 0);
+        at(layout.bm_offset_bytes + first * PAGE_BYTES as u64, &mut bytes)?;
+        (first..).zip(bytes.chunks(PAGE_BYTES)).for_each(|(page, bytes)| bitmap.load_page(page, bytes));
     }
     let mut replayed = None;
     if layout.al_bytes <= LOG_BYTES_MAX {

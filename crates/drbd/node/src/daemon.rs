@@ -10,14 +10,16 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use clap::{CommandFactory, Parser};
-use control::{Server, readiness, run_directory};
+use control::{ControlError, Server, readiness, run_directory};
 use drbd_api::admin::{Command, Response, SOCKET};
 use os::atomic_file::{self, DEFAULT_MODE, Durability};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 use supervisor::{StuckPolicy, Supervisor, exit_for_upgrade, supervise};
 
 use crate::access;
+use crate::frontends::{self, DeviceKind};
 use crate::handlers;
 use crate::handover::HandoverStore;
 use crate::registry::Registry;
@@ -109,9 +111,17 @@ fn run_supervisor() -> ExitCode {
     };
     start_log();
     leave_cgroup_limits(&run_directory());
-    match supervise(&program, &["drbd".into(), "worker".into()], &|_| {
+    raise_file_limit();
+    let ended = supervise(&program, &["drbd".into(), "worker".into()], &|_| {
         StuckPolicy::RestartAfter(STUCK_WORKER_TIMEOUT)
-    }) {
+    });
+    // The worker may have failed because another daemon was faster. The devices are then that one's.
+    if let Err(ControlError::NotRunning { .. }) =
+        control::Client::connect(&socket_path(), Duration::from_secs(5))
+    {
+        frontends::clear_ublk_devices(&run_directory().join("drbd"));
+    }
+    match ended {
         Ok(supervisor::WorkerExit::Exited(0) | supervisor::WorkerExit::Stopped) => ExitCode::SUCCESS,
         Ok(supervisor::WorkerExit::Exited(status)) => ExitCode::from(u8::try_from(status).unwrap_or(1)),
         Err(lost) => {
@@ -120,6 +130,15 @@ fn run_supervisor() -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+/// A Primary resource has about 14 descriptors, so the usual soft limit of 1,024 would end at 70 resources.
+fn raise_file_limit() {
+    const WANTED: u64 = 1 << 15;
+    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
+    let current: Option<u64> = current.map(|current| current.max(WANTED).min(maximum.unwrap_or(u64::MAX)));
+    // A soft limit within the hard limit is never refused.
+    let _ = setrlimit(Resource::Nofile, Rlimit { current, maximum });
 }
 
 fn start_log() {
@@ -182,6 +201,9 @@ fn run_worker() -> ExitCode {
 }
 
 fn serve() -> io::Result<()> {
+    let device_kind: DeviceKind = DeviceKind::from_environment()?;
+    // The supervisor may be from a release that did not do this.
+    raise_file_limit();
     let run = run_directory();
     let own = run.join("drbd");
     control::create_socket_directory(&own)?;
@@ -196,7 +218,7 @@ fn serve() -> io::Result<()> {
     }
     .map_err(io::Error::other)?;
     handover.store("control", &[], &[server.as_fd()]);
-    let registry = Arc::new(Registry::new(own, handover));
+    let registry = Arc::new(Registry::new(own, device_kind, handover));
     registry.take_over(inherited)?;
     let observed = Arc::clone(&registry);
     let _registration = observe::serve(observe::Program::Drbd, "", move || observed.report());

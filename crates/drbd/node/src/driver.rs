@@ -1,6 +1,7 @@
 //! Executes the engine's actions through the [`Ports`] trait, so that the daemon and the simulator run the
 //! same code.
 
+mod bitmap_packets;
 mod meta_jobs;
 mod ports;
 
@@ -15,8 +16,10 @@ use drbd_engine::event::{
 };
 use drbd_format::meta::Layout;
 use drbd_format::wire::{Agreed, Packet};
+use rustc_hash::FxHashMap;
 
 use crate::packet_decoder::{PacketDecoder, ReceivedPacket};
+pub use bitmap_packets::BitmapPackets;
 use meta_jobs::MetaJob;
 pub use ports::{Area, Chunk, DiskOp, DiskToken, Ports};
 
@@ -34,13 +37,13 @@ pub struct Driver<P> {
     /// ones in the simulator.
     pub ports: P,
     layouts: HashMap<u16, Layout>,
-    payloads: HashMap<Payload, Rc<Buffer>>,
+    payloads: FxHashMap<Payload, Rc<Buffer>>,
     payload_counter: u64,
     jobs: HashMap<Tag, MetaJob>,
     /// Each volume's meta-data jobs, the running one first. They are serialized because two jobs may write
     /// the same block.
     job_order: HashMap<u16, VecDeque<Tag>>,
-    sockets: HashMap<SocketId, PacketDecoder>,
+    sockets: FxHashMap<SocketId, PacketDecoder>,
     /// A read request from the peer that had already been received when the engine became busy. Its socket is
     /// not read again until the engine accepts the request.
     deferred: Option<(SocketId, ReceivedPacket)>,
@@ -57,11 +60,11 @@ impl<P: Ports> Driver<P> {
             engine,
             ports,
             layouts: HashMap::new(),
-            payloads: HashMap::new(),
+            payloads: FxHashMap::default(),
             payload_counter: 0,
             jobs: HashMap::new(),
             job_order: HashMap::new(),
-            sockets: HashMap::new(),
+            sockets: FxHashMap::default(),
             deferred: None,
             agreed: Agreed::NOTHING,
             integrity: Integrity::default(),
@@ -297,6 +300,9 @@ impl<P: Ports> Driver<P> {
                 packet.encode(volume, digest.len() + bytes, &self.agreed, &mut head);
                 head.extend(digest);
                 self.ports.send(socket, head, data);
+            }
+            Action::SendBitmap { socket, volume, bitmap, use_rle } => {
+                self.ports.send_bitmap(socket, BitmapPackets::new(volume, bitmap, self.agreed, use_rle));
             }
             Action::Agree { agreed } => {
                 self.agreed = agreed;

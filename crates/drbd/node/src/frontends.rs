@@ -1,29 +1,24 @@
 //! The frontends of a minor: its block device and its NBD socket. They exist only while the minor is Primary.
 
 mod failing;
+mod kind;
+mod loop_device;
+mod ublk_device;
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
 use front::nbd::{Export, NbdServer, listen};
-use front::{Access, Frontend, FuseFile, LoopDevice, LoopError};
+use front::{Access, Frontend, LoopDevice, LoopError};
 use nbd::socket_beside;
+pub use ublk::Geometry;
 
 use crate::device_names::{DEV, DeviceNames};
-use crate::handover::{HandoverStore, InheritedFrontends};
-use crate::resource_thread::{ThreadCommand, ThreadHandle};
+use crate::handover::{HandoverStore, InheritedDevice, InheritedFrontends};
+use crate::resource_thread::{Resizer, ThreadCommand, ThreadHandle, apply_size};
 use failing::FailingFrontend;
-
-/// The properties of a device that its users see.
-#[derive(Clone, Copy, Debug)]
-pub struct Geometry {
-    pub size_bytes: u64,
-    /// The device's logical block size.
-    pub block_bytes: u32,
-    /// Whether the device supports discards.
-    pub discards: bool,
-}
+pub use kind::DeviceKind;
 
 /// Whether a DRBD device serves or fails its requests after it was taken over from the previous daemon
 /// process.
@@ -40,7 +35,7 @@ pub enum ServiceMode {
 /// keep them open across a restart.
 #[derive(Clone, Copy, Debug)]
 pub struct FrontendContext<'a> {
-    /// The DRBD daemon's runtime directory, which holds a FUSE mount point for each Primary minor.
+    /// The DRBD daemon's runtime directory, which holds a directory for each Primary minor.
     pub run: &'a Path,
     pub minor: u32,
     /// The minor's volume number within its resource.
@@ -69,9 +64,16 @@ impl FrontendContext<'_> {
             .ok_or_else(|| io::Error::other("the resource's thread has exited"))
     }
 
-    fn serve_file(&self, file: FuseFile, service: ServiceMode) -> io::Result<()> {
-        self.handover.store(&format!("fuse/{}", self.minor), &file.handover_record(), &[file.descriptor()]);
-        self.serve(fuse_number(self.minor), file, service)
+    /// Makes the block device follow the volume's size, which may have changed while the device was not served.
+    fn follow_size(&self, resizer: Resizer) {
+        self.thread.send(ThreadCommand::SetResizer { volume: self.volume, resizer: resizer.clone() });
+        apply_size(&resizer);
+    }
+
+    /// Cleans up after a block device that could not be created or resumed.
+    fn abandon_device(&self) {
+        self.remove_frontend(device_number(self.minor));
+        clear(self.run, self.minor, self.handover);
     }
 
     /// Serves the NBD socket. A failure is only logged, because the block device works without it.
@@ -92,15 +94,15 @@ impl FrontendContext<'_> {
         }
     }
 
-    /// Makes the DRBD resource's thread stop serving the FUSE file or NBD socket with this id. The object is
+    /// Makes the DRBD resource's thread stop serving the frontend with this id. The object is
     /// then dropped on the calling thread rather than on the resource's.
     fn remove_frontend(&self, number: u32) {
         drop(self.thread.request(|reply| ThreadCommand::RemoveFrontend { number, reply }));
     }
 }
 
-/// The id under which a DRBD resource's thread knows the FUSE file that backs the block device of `minor`.
-fn fuse_number(minor: u32) -> u32 {
+/// The id under which a DRBD resource's thread knows the frontend behind the block device of `minor`.
+fn device_number(minor: u32) -> u32 {
     minor * 2
 }
 
@@ -109,7 +111,7 @@ fn nbd_number(minor: u32) -> u32 {
 }
 
 /// The directory, below the daemon's runtime directory `run`, that is the mount point of the FUSE file behind
-/// the block device of `minor`.
+/// the block device of `minor`. With ublk it stays empty, and only shows that the minor has frontends.
 fn mount_point(run: &Path, minor: u32) -> PathBuf {
     run.join(format!("minor-{minor}"))
 }
@@ -123,11 +125,17 @@ fn udev_path(run: &Path, minor: u32) -> PathBuf {
     run.join(format!("drbd{minor}.udev"))
 }
 
-/// The two ways to access a Primary DRBD minor: its block device (a loop device on a FUSE file) and its NBD
-/// socket. This value owns the loop device; the resource's thread owns the FUSE session and the socket.
+/// The two ways to access a Primary DRBD minor: its block device and its NBD socket. This value owns the block
+/// device; the resource's thread owns the source of its requests, and the socket.
 #[derive(Debug)]
 pub struct Frontends {
-    device: LoopDevice,
+    device: BlockDevice,
+}
+
+#[derive(Debug)]
+enum BlockDevice {
+    Loop(LoopDevice),
+    Ublk(ublk::Device),
 }
 
 /// Why the block device and the NBD socket of a DRBD minor could not be removed. Each variant returns them to
@@ -136,39 +144,29 @@ pub struct Frontends {
 pub enum CloseError {
     /// The DRBD block device cannot be removed, because it is open or mounted.
     InUse(Box<Frontends>),
-    /// Releasing the loop device failed.
-    Failed(Box<Frontends>, LoopError),
+    /// Releasing the block device failed.
+    Failed(Box<Frontends>, io::Error),
 }
 
 impl Frontends {
     /// Creates the block device and the NBD socket of a minor.
     ///
     /// # Errors
-    /// If the FUSE file or the loop device cannot be set up; both are cleaned up.
-    pub fn open(context: &FrontendContext<'_>, geometry: Geometry, names: &DeviceNames) -> io::Result<Self> {
-        let FrontendContext { run, minor, volume, thread, handover } = *context;
-        let directory: PathBuf = mount_point(run, minor);
-        std::fs::create_dir_all(&directory)?;
+    /// If the block device cannot be set up; nothing of it is left.
+    pub fn open(
+        context: &FrontendContext<'_>,
+        kind: DeviceKind,
+        geometry: Geometry,
+        names: &DeviceNames,
+    ) -> io::Result<Self> {
+        let FrontendContext { run, minor, .. } = *context;
+        std::fs::create_dir_all(mount_point(run, minor))?;
         std::fs::write(udev_path(run, minor), names.udev_properties())?;
-        let file = FuseFile::mount(&directory, &names.device(), geometry.size_bytes, Access::ReadWrite)?;
-        let path: PathBuf = file.path();
-        let hidden_holes = (!geometry.discards).then(|| file.block_discards());
-        context.serve_file(file, ServiceMode::Normal)?;
-        // Binding the loop device reads the FUSE file, so it must not run on the resource's thread, which
-        // serves that file.
-        let device = match LoopDevice::bind(&path, &names.node(), geometry.block_bytes, Access::ReadWrite) {
-            Ok(device) => device,
-            Err(error) => {
-                context.remove_frontend(fuse_number(minor));
-                clear(run, minor, handover);
-                return Err(io::Error::other(error));
-            }
-        };
-        handover.store(&format!("loop/{minor}"), &device.handover_record(), &[device.descriptor()]);
-        if hidden_holes.is_some() {
-            device.disable_discard();
+        let device: BlockDevice = match kind.or_fallback() {
+            DeviceKind::Loop => loop_device::open(context, geometry, names).map(BlockDevice::Loop),
+            DeviceKind::Ublk => ublk_device::open(context, geometry).map(BlockDevice::Ublk),
         }
-        thread.send(ThreadCommand::SetLoopResizer { volume, resizer: device.resizer(path) });
+        .inspect_err(|_| context.abandon_device())?;
         context.serve_nbd(listen(&nbd_path(run, minor)), geometry, ServiceMode::Normal);
         Ok(Self { device })
     }
@@ -185,27 +183,19 @@ impl Frontends {
         inherited: InheritedFrontends,
         service: ServiceMode,
     ) -> io::Result<Self> {
-        let InheritedFrontends { fuse, device, nbd } = inherited;
-        let served = FuseFile::resume(fuse.1, &fuse.0).and_then(|file| {
-            let (path, size_bytes) = (file.path(), file.size_bytes());
-            // Serve the file first: even querying the loop device may send it a request.
-            context.serve_file(file, service)?;
-            let device = LoopDevice::resume(device.1.try_clone()?, &device.0).map_err(io::Error::other)?;
-            Ok((device, path, size_bytes))
-        });
-        let (mut device, path, size_bytes) = served.inspect_err(|_| {
-            context.remove_frontend(fuse_number(context.minor));
-            clear(context.run, context.minor, context.handover);
-        })?;
-        if service == ServiceMode::Failing {
-            device.ignore_flush_errors();
-        }
-        // The size may have changed while the file was not served.
-        let resizer = device.resizer(path);
-        if let Err(error) = resizer.update_size() {
-            tracing::warn!(%error, "cannot resize the loop device; it keeps its old size until the next promotion");
-        }
-        context.thread.send(ThreadCommand::SetLoopResizer { volume: context.volume, resizer });
+        let InheritedFrontends { device, nbd } = inherited;
+        let abandon = |_: &io::Error| context.abandon_device();
+        let (device, size_bytes): (BlockDevice, u64) = match device {
+            InheritedDevice::Loop { fuse, device } => {
+                let (resumed, size_bytes) =
+                    loop_device::resume(context, fuse, &device, service).inspect_err(abandon)?;
+                (BlockDevice::Loop(resumed), size_bytes)
+            }
+            InheritedDevice::Ublk(device) => (
+                BlockDevice::Ublk(device),
+                ublk_device::resume(context, device, service).inspect_err(abandon)?,
+            ),
+        };
         let listener =
             nbd.map_or_else(|| listen(&nbd_path(context.run, context.minor)), |(_, listener)| Ok(listener));
         context.serve_nbd(listener, Geometry { size_bytes, block_bytes, discards }, service);
@@ -215,7 +205,25 @@ impl Frontends {
     /// Records that the DRBD device now fails I/O on purpose, so that it can be closed even though its final
     /// flush fails.
     pub fn give_up(&mut self) {
-        self.device.ignore_flush_errors();
+        if let BlockDevice::Loop(device) = &mut self.device {
+            device.ignore_flush_errors();
+        }
+    }
+
+    fn release_device(self, minor: u32) -> Result<(), CloseError> {
+        match self.device {
+            BlockDevice::Loop(device) => device.release_and_reserve().map_err(|error| {
+                let frontends: Box<Self> = Box::new(Self { device: BlockDevice::Loop(error.device) });
+                match error.why {
+                    LoopError::Busy { .. } => CloseError::InUse(frontends),
+                    why => CloseError::Failed(frontends, io::Error::other(why)),
+                }
+            }),
+            BlockDevice::Ublk(device) => ublk_device::stop(device, minor).map_err(|why| match why.kind() {
+                io::ErrorKind::ResourceBusy => CloseError::InUse(Box::new(self)),
+                _ => CloseError::Failed(Box::new(self), why),
+            }),
+        }
     }
 
     /// Removes the block device unless it is in use, and leaves a device node that cannot be opened.
@@ -224,33 +232,29 @@ impl Frontends {
     /// [`CloseError`], which returns the frontends unchanged.
     pub fn close(self, context: &FrontendContext<'_>) -> Result<(), CloseError> {
         let FrontendContext { run, minor, handover, .. } = *context;
-        if let Err(error) = self.device.release_and_reserve() {
-            let front::ReleaseError { device, why } = *error;
-            let frontends = Box::new(Self { device });
-            return Err(if matches!(why, LoopError::Busy { .. }) {
-                CloseError::InUse(frontends)
-            } else {
-                CloseError::Failed(frontends, why)
-            });
-        }
+        let is_mounted: bool = matches!(self.device, BlockDevice::Loop(_));
+        self.release_device(minor)?;
         handover.remove(&format!("loop/{minor}"));
         handover.remove(&format!("nbd/{minor}"));
         context.remove_frontend(nbd_number(minor));
-        context.remove_frontend(fuse_number(minor));
-        unmount(&mount_point(run, minor));
+        context.remove_frontend(device_number(minor));
+        if is_mounted {
+            loop_device::unmount(&mount_point(run, minor));
+        }
         clear(run, minor, handover);
         Ok(())
     }
 }
 
-/// Removes the remains of a minor's frontends after this process has closed their FUSE session. Remaining
+/// Removes the remains of a minor's frontends after this process has stopped serving them. Remaining
 /// users get I/O errors.
 pub fn clear(run: &Path, minor: u32, handover: &HandoverStore) {
     // Close the FUSE session first, because the last close of the loop device would wait for it.
-    for kind in ["fuse", "loop", "nbd"] {
+    for kind in ["fuse", "loop", "ublk", "nbd"] {
         handover.remove(&format!("{kind}/{minor}"));
     }
     DeviceNames::new(Path::new(DEV), minor).replace_stale_node();
+    ublk_device::clear(run, minor);
     while fuse::detach(&mount_point(run, minor)).is_ok() {}
     let _ = std::fs::remove_dir(mount_point(run, minor));
     let _ = std::fs::remove_file(nbd_path(run, minor));
@@ -266,20 +270,7 @@ pub fn clear_leftovers(run: &Path, handover: &HandoverStore, is_resumable: impl 
     minors.into_iter().filter(|&minor| !is_resumable(minor)).for_each(|minor| clear(run, minor, handover));
 }
 
-/// Unmounts the FUSE file that backed a DRBD minor's loop device. Retries for 2 s, because a loop device
-/// releases its backing file only shortly after its own last close.
-fn unmount(directory: &Path) {
-    for _ in 0..100 {
-        match fuse::unmount(directory) {
-            Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {
-                std::thread::sleep(std::time::Duration::from_millis(20));
-            }
-            Err(error) => {
-                tracing::warn!(directory = %directory.display(), %error, "cannot unmount the device's FUSE file");
-                return;
-            }
-            Ok(()) => return,
-        }
-    }
-    tracing::warn!(directory = %directory.display(), "the device's FUSE file is still busy; unmounting it lazily");
+/// Removes the ublk devices that the last worker has left. Their requests would otherwise wait for the next daemon.
+pub fn clear_ublk_devices(run: &Path) {
+    clear_leftovers(run, &HandoverStore::new(None), |minor| !ublk_device::record_path(run, minor).exists());
 }

@@ -149,13 +149,21 @@ impl ResourceRecord {
     }
 }
 
-/// The descriptors through which one DRBD minor is exported (FUSE session, loop device and NBD socket), as
-/// inherited from the previous worker process. Each comes with the serialized state needed to resume it.
+/// A minor's block device, as the previous worker left it.
+#[derive(Debug)]
+pub enum InheritedDevice {
+    /// The hand-over records and descriptors of the FUSE session and of the loop device.
+    Loop {
+        fuse: (Vec<u8>, OwnedFd),
+        device: (Vec<u8>, OwnedFd),
+    },
+    Ublk(ublk::Device),
+}
+
+/// A minor's frontends, as the previous worker left them.
 #[derive(Debug)]
 pub struct InheritedFrontends {
-    /// The hand-over record and the /dev/fuse descriptor of the minor's FUSE session.
-    pub fuse: (Vec<u8>, OwnedFd),
-    pub device: (Vec<u8>, OwnedFd),
+    pub device: InheritedDevice,
     /// The hand-over record and the descriptor of the minor's listening NBD socket, if it has one.
     pub nbd: Option<(Vec<u8>, OwnedFd)>,
 }
@@ -165,7 +173,9 @@ impl InheritedFrontends {
     /// `forget` must make the supervisor close its copies. It runs before the loop device is closed, because
     /// the FUSE session has to end first.
     pub fn abandon(self, forget: impl FnOnce()) {
-        drop(self.fuse);
+        if let InheritedDevice::Loop { fuse, .. } = self.device {
+            drop(fuse);
+        }
         forget();
     }
 }
@@ -250,6 +260,14 @@ impl HandoverStore {
                     ),
                 },
                 Some(("permit", resource)) => drop(inherited.leased_resources.insert(resource.to_owned())),
+                Some(("ublk", minor)) => {
+                    if let (Ok(minor), Some(device)) = (minor.parse(), ublk::Device::from_record(&data)) {
+                        inherited.frontends.insert(
+                            minor,
+                            InheritedFrontends { device: InheritedDevice::Ublk(device), nbd: None },
+                        );
+                    }
+                }
                 Some((kind, minor)) => {
                     if let (Ok(minor), Some(fd)) = (minor.parse(), fds.pop()) {
                         parts.entry(minor).or_default().insert(kind.to_owned(), (data, fd));
@@ -261,9 +279,13 @@ impl HandoverStore {
         }
         for (minor, mut kinds) in parts {
             if let (Some(fuse), Some(device)) = (kinds.remove("fuse"), kinds.remove("loop")) {
-                inherited
-                    .frontends
-                    .insert(minor, InheritedFrontends { fuse, device, nbd: kinds.remove("nbd") });
+                inherited.frontends.insert(
+                    minor,
+                    InheritedFrontends { device: InheritedDevice::Loop { fuse, device }, nbd: None },
+                );
+            }
+            if let Some(frontends) = inherited.frontends.get_mut(&minor) {
+                frontends.nbd = kinds.remove("nbd");
             }
         }
         inherited

@@ -8,23 +8,29 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use drbd_engine::event::SocketOptions;
 use socket2::{Domain, Protocol, SockAddr, Socket, Type};
 
-use crate::driver::Chunk;
+use crate::driver::{BitmapPackets, Chunk};
 use crate::reactor::Interest;
 
 /// Maximum number of buffers in one writev(2).
 const SEGMENTS_MAX: usize = 64;
 
+/// How much of a bitmap one flush encodes. A fast peer would otherwise keep the thread from answering pings.
+const BITMAP_PACKETS_PER_FLUSH: usize = 64;
+
 #[derive(Debug)]
 enum Segment {
     Header(Vec<u8>),
     Data(Chunk),
+    /// Packets that are encoded when all before them have been sent.
+    Bitmap(Box<BitmapPackets>),
 }
 
 impl Segment {
-    fn bytes(&self) -> &[u8] {
+    fn bytes(&self) -> Option<&[u8]> {
         match self {
-            Self::Header(bytes) => bytes,
-            Self::Data(chunk) => chunk.bytes(),
+            Self::Header(bytes) => Some(bytes),
+            Self::Data(chunk) => Some(chunk.bytes()),
+            Self::Bitmap(_) => None,
         }
     }
 }
@@ -73,6 +79,10 @@ impl PeerSocket {
         self.queue.extend(data.map(Segment::Data));
     }
 
+    pub fn push_bitmap(&mut self, packets: BitmapPackets) {
+        self.queue.push_back(Segment::Bitmap(Box::new(packets)));
+    }
+
     /// Whether the send queue is empty.
     pub fn is_empty(&self) -> bool {
         self.queue.is_empty()
@@ -89,7 +99,7 @@ impl PeerSocket {
         is_change.then_some(is_blocked)
     }
 
-    /// Sends as much as the kernel accepts. Returns false if the send buffer is full and the caller must wait
+    /// Sends as much as the kernel accepts. Returns false if data is left and the caller must wait
     /// for writability. With `corks` (`tcp-cork`), a queue that needs several system calls is sent in full
     /// segments.
     ///
@@ -110,13 +120,26 @@ impl PeerSocket {
     }
 
     fn flush_queue(&mut self) -> io::Result<bool> {
-        while !self.queue.is_empty() {
-            let mut skip = self.sent;
-            let mut slices = [IoSlice::new(&[]); SEGMENTS_MAX];
-            for (slot, piece) in slices.iter_mut().zip(&self.queue) {
-                *slot = IoSlice::new(&piece.bytes()[std::mem::take(&mut skip)..]);
+        let mut has_encoded: bool = false;
+        while let Some(first) = self.queue.front_mut() {
+            if let Segment::Bitmap(packets) = first {
+                if has_encoded {
+                    return Ok(false);
+                }
+                let encoded: Vec<Vec<u8>> = packets.by_ref().take(BITMAP_PACKETS_PER_FLUSH).collect();
+                has_encoded = encoded.len() == BITMAP_PACKETS_PER_FLUSH;
+                if !has_encoded {
+                    self.queue.pop_front();
+                }
+                encoded.into_iter().rev().for_each(|packet| self.queue.push_front(Segment::Header(packet)));
+                continue;
             }
-            let count = self.queue.len().min(SEGMENTS_MAX);
+            let (mut skip, mut count): (usize, usize) = (self.sent, 0);
+            let mut slices = [IoSlice::new(&[]); SEGMENTS_MAX];
+            for (slot, bytes) in slices.iter_mut().zip(self.queue.iter().map_while(Segment::bytes)) {
+                *slot = IoSlice::new(&bytes[std::mem::take(&mut skip)..]);
+                count += 1;
+            }
             match rustix::io::writev(&self.fd, &slices[..count]) {
                 Ok(written) => self.advance(written),
                 Err(rustix::io::Errno::AGAIN) => return Ok(false),
@@ -129,8 +152,8 @@ impl PeerSocket {
 
     fn advance(&mut self, mut written: usize) {
         self.made_progress |= written > 0;
-        while let Some(first) = self.queue.front() {
-            let left = first.bytes().len() - self.sent;
+        while let Some(first) = self.queue.front().and_then(Segment::bytes) {
+            let left = first.len() - self.sent;
             if written < left {
                 self.sent += written;
                 return;
@@ -214,7 +237,30 @@ pub fn listen(local: SocketAddr, options: SocketOptions) -> io::Result<Socket> {
 
 #[cfg(test)]
 mod tests {
+    use std::io::Read;
+    use std::os::unix::net::UnixStream;
+
+    use drbd_format::bitmap::Bitmap;
+    use drbd_format::wire::Agreed;
+
     use super::*;
+
+    #[test]
+    fn a_bitmap_is_encoded_as_it_is_sent_and_keeps_its_place() {
+        let (near, mut far) = UnixStream::pair().unwrap();
+        [&near, &far].iter().for_each(|end| end.set_nonblocking(true).unwrap());
+        let packets = || BitmapPackets::new(0, Bitmap::new(16 << 20), Agreed::NOTHING, false);
+        let (mut socket, mut received) = (PeerSocket::new(near.into()), Vec::new());
+        socket.push(vec![1], None);
+        socket.push_bitmap(packets());
+        socket.push(vec![2], None);
+        while !socket.is_empty() {
+            socket.flush(false).unwrap();
+            assert!(socket.queue.len() <= BITMAP_PACKETS_PER_FLUSH + 2);
+            assert_eq!(far.read_to_end(&mut received).unwrap_err().kind(), io::ErrorKind::WouldBlock);
+        }
+        assert!([1].into_iter().chain(packets().flatten()).chain([2]).eq(received));
+    }
 
     #[test]
     fn buffers_have_the_sizes_of_the_options() {

@@ -7,7 +7,6 @@
 mod disk;
 #[cfg(test)]
 mod tests;
-mod thread_pool;
 mod uring;
 
 use std::io;
@@ -236,6 +235,14 @@ impl Reactor {
     /// From epoll_ctl(2).
     pub fn unwatch(&mut self, fd: impl AsFd) -> io::Result<()> {
         Ok(epoll::delete(&self.epoll, fd)?)
+    }
+
+    /// Submits the queued operations now if they have much data, so that the disk writes it while it is copied to
+    /// the peer's socket. An error is left for [`wait`](Self::wait) to report.
+    pub fn start_large_writes(&mut self) {
+        if let Some(uring) = &mut self.uring {
+            uring.start_large_writes();
+        }
     }
 
     /// Submits the queued operations and waits for a completion, a ready descriptor or the timeout.

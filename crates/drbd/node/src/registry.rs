@@ -22,7 +22,7 @@ use drbd_api::status::DeviceStatus;
 use drbd_engine::event::AdminCommand;
 
 use crate::event_log::EventLog;
-use crate::frontends::Frontends;
+use crate::frontends::{DeviceKind, Frontends};
 use crate::handover::{HandoverStore, ResourceRecord};
 use crate::resource_thread::{self, OpenDisk, Outcome, ThreadHandle};
 use crate::resync_groups::ResyncGroups;
@@ -101,6 +101,7 @@ struct ResourceEntry {
 /// Every configuration change is also stored with the supervisor.
 pub struct Registry {
     run: PathBuf,
+    device_kind: DeviceKind,
     handover: HandoverStore,
     resources: Mutex<BTreeMap<String, ResourceEntry>>,
     /// The resource and volume of each minor. Has its own lock, so a lookup never waits for another
@@ -117,9 +118,10 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 impl Registry {
     /// Creates the DRBD daemon's table of resources, initially empty. The FUSE files and sockets through
     /// which the devices are accessed will be created under the directory `run`.
-    pub fn new(run: PathBuf, handover: HandoverStore) -> Self {
+    pub fn new(run: PathBuf, device_kind: DeviceKind, handover: HandoverStore) -> Self {
         Self {
             run,
+            device_kind,
             handover,
             resources: Mutex::default(),
             minors: Mutex::default(),

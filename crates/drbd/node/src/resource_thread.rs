@@ -4,6 +4,7 @@ mod commands;
 mod network;
 mod ports;
 mod requests;
+mod served_frontend;
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::io;
@@ -18,8 +19,9 @@ use drbd_api::admin::StateChange;
 use drbd_engine::Resource;
 use drbd_engine::event::{CommandId, Event, IoFault, IoRequestId, SocketOptions};
 use drbd_format::wire::{PROTOCOL_MAX, PROTOCOL_MIN};
-use front::{Frontend, LoopResizer, RequestId};
+use front::RequestId;
 use os::clock::boottime_ns;
+use rustc_hash::FxHashMap;
 use rustix::event::{EventfdFlags, eventfd};
 use socket2::Socket;
 
@@ -30,7 +32,8 @@ use crate::peer_socket::PeerSocket;
 use crate::reactor::{Completion, Disk, Interest, Reactor};
 use crate::report::Reporter;
 use crate::resync_groups::ResyncGroups;
-pub use commands::{OpenDisk, Outcome, ThreadCommand, ThreadHandle};
+pub use commands::{OpenDisk, Outcome, Resizer, ThreadCommand, ThreadHandle, apply_size};
+use served_frontend::ServedFrontend;
 
 /// The keys under which file descriptors are registered with the event loop. The key of an event tells which
 /// descriptor is ready.
@@ -43,11 +46,11 @@ mod key {
     pub const KIND: u64 = 0xffff_ffff << 32;
 }
 
-struct ServedFrontend {
-    volume: u16,
-    front: Box<dyn Frontend + Send>,
-    in_flight: u32,
-    removal_reply: Option<Sender<Option<Box<dyn Frontend + Send>>>>,
+/// Where the reply to an application request goes.
+struct RequestOrigin {
+    frontend: u32,
+    id: RequestId,
+    buffer_bytes: u64,
 }
 
 struct VolumeDisks {
@@ -75,16 +78,15 @@ struct SystemPorts {
     /// the machine is suspended, so a write lease expires during a suspend.
     started_ns: u64,
     reactor: Reactor,
-    disks: HashMap<u16, VolumeDisks>,
+    disks: FxHashMap<u16, VolumeDisks>,
     sockets: BTreeMap<u64, PeerSocket>,
     socket_counter: u64,
     listener: Option<Socket>,
     listening: Option<(SocketAddr, SocketAddr, SocketOptions)>,
     connecting: Option<ConnectAttempt>,
     frontends: BTreeMap<u32, ServedFrontend>,
-    /// For each volume, the handle that tells its loop device to adopt a new size.
-    resizers: HashMap<u16, LoopResizer>,
-    requests: HashMap<IoRequestId, (u32, RequestId)>,
+    resizers: HashMap<u16, Resizer>,
+    requests: FxHashMap<IoRequestId, RequestOrigin>,
     request_counter: u64,
     pending_commands: HashMap<CommandId, Sender<Outcome>>,
     command_counter: u64,
@@ -175,7 +177,7 @@ impl ResourceThread {
         let ports = SystemPorts {
             started_ns: boottime_ns(),
             reactor,
-            disks: HashMap::new(),
+            disks: FxHashMap::default(),
             sockets: BTreeMap::new(),
             socket_counter: 0,
             listener: None,
@@ -183,7 +185,7 @@ impl ResourceThread {
             connecting: None,
             frontends: BTreeMap::new(),
             resizers: HashMap::new(),
-            requests: HashMap::new(),
+            requests: FxHashMap::default(),
             request_counter: 0,
             pending_commands: HashMap::new(),
             command_counter: 0,
@@ -212,6 +214,7 @@ impl ResourceThread {
         }
         let mut completions = Vec::new();
         while self.stopping.is_none() {
+            self.driver.ports.reactor.start_large_writes();
             self.run_until_idle();
             self.send_replies();
             self.release_idle_frontends();
@@ -271,7 +274,8 @@ impl ResourceThread {
         let connect = ports.connecting.as_ref().map(ConnectAttempt::time_left);
         let listen =
             (ports.listening.is_some() && ports.listener.is_none()).then_some(Duration::from_secs(1));
-        [engine, connect, listen].into_iter().flatten().min()
+        let pause: Option<Duration> = ports.frontends.values().filter_map(ServedFrontend::pause_left).min();
+        [engine, connect, listen, pause].into_iter().flatten().min()
     }
 
     /// Fires the timeouts of the connection attempt and of the engine.

@@ -1,9 +1,10 @@
 //! Invalidates the kernel's caches on a shared mount, through FUSE notifications.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use fuse::{Device, Notifier};
 use gfs2_fs::{CacheInvalidator, PAGES_THREAD};
+use os::thread_pool::ThreadPool;
 
 use crate::attributes::node_id;
 use crate::dentry_names::{Dentry, DentryNames};
@@ -28,9 +29,10 @@ pub fn can_expire_dentries(notifier: &Notifier<Arc<Device>>) -> bool {
     notifier.expire_all().is_ok()
 }
 
-/// Runs a notification that may wait for the replies to other requests, in a thread of its own.
+/// Runs a notification that may wait for the replies to other requests, or for other notifications.
 pub fn spawn_notification(notify: impl FnOnce() + Send + 'static) {
-    std::thread::Builder::new().name(PAGES_THREAD.to_owned()).spawn(notify).expect("a thread can be started");
+    static THREADS: LazyLock<ThreadPool> = LazyLock::new(|| ThreadPool::new(PAGES_THREAD, usize::MAX));
+    THREADS.run(notify).expect("a thread can be started");
 }
 
 impl CacheInvalidator for KernelCache {

@@ -87,7 +87,7 @@ fn start(request: &MountRequest) -> Result<(), (u8, String)> {
     let words = request.daemon_arguments().map_err(start_failure)?;
     let mut command = daemon_command(&request.directory).map_err(start_failure)?;
     command.args(["mount.gfs2", SUPERVISOR, &std::process::id().to_string()]).args(words).current_dir("/");
-    match nbd::socket_of(&request.device) {
+    match nbd::socket_of(&request.device, &control::run_directory().join("drbd")) {
         Some(socket) => command.env(DRBD_SOCKET_VARIABLE, socket),
         None => command.env_remove(DRBD_SOCKET_VARIABLE),
     };
@@ -97,7 +97,7 @@ fn start(request: &MountRequest) -> Result<(), (u8, String)> {
 }
 
 /// The kernel's read-ahead window for sequential reads.
-const READ_AHEAD_KIB: u64 = 2048;
+const READ_AHEAD_KIB: u64 = 4096;
 
 /// Raises the mount's read-ahead and dirty page limits, which the kernel keeps low for untrusted FUSE mounts.
 /// Does nothing if /sys is not writable.

@@ -1,7 +1,7 @@
 //! The mounts that depend on Lockstep's daemons.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use block::mountinfo::{self, Mount};
 
@@ -30,7 +30,7 @@ pub fn dependent(daemons: &[Daemon]) -> anyhow::Result<Vec<Mount>> {
         if daemons.iter().any(|daemon| serves(daemon, &mount))
             || found.iter().any(|bound| bound.device == mount.device)
             || is_inside(Path::new(&mount.point))
-            || is_backed(Path::new(&device), &|file| file.starts_with(&mirrors) || is_inside(file))
+            || is_backed(Path::new(&device), &mirrors, &|file| file.starts_with(&mirrors) || is_inside(file))
         {
             found.push(mount);
         }
@@ -39,13 +39,16 @@ pub fn dependent(daemons: &[Daemon]) -> anyhow::Result<Vec<Mount>> {
     Ok(found)
 }
 
-/// Whether the sysfs block `device` is a loop device on a file that `is_wanted` accepts, a partition of one,
-/// or mapped onto one (LVM, dm-crypt).
-fn is_backed(device: &Path, is_wanted: &dyn Fn(&Path) -> bool) -> bool {
+/// Whether the sysfs block `device` is a loop device on a file that `is_wanted` accepts, a ublk device of the
+/// `mirrors`, a partition of one, or mapped onto one (LVM, dm-crypt).
+fn is_backed(device: &Path, mirrors: &Path, is_wanted: &dyn Fn(&Path) -> bool) -> bool {
     let names_it = |entry: &&str| {
         fs::read_to_string(device.join(entry)).is_ok_and(|file| is_wanted(Path::new(file.trim_end())))
     };
+    let is_ublk =
+        |path: PathBuf| path.iter().rev().take(2).any(|name| nbd::socket_link(mirrors, name).is_symlink());
     let mut lower = fs::read_dir(device.join("slaves")).into_iter().flatten().flatten();
     ["loop/backing_file", "../loop/backing_file"].iter().any(names_it)
-        || lower.any(|lower| is_backed(&lower.path(), is_wanted))
+        || device.canonicalize().is_ok_and(is_ublk)
+        || lower.any(|lower| is_backed(&lower.path(), mirrors, is_wanted))
 }

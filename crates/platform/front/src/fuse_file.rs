@@ -15,6 +15,7 @@ use fuse::{Directory, Entry, InitOptions, Message, Mount, MountFlags, Operation,
 use rustix::io::Errno;
 use units::SECTOR_BYTES;
 
+use crate::batch::Batch;
 use crate::extent::{Access, BadExtent, sectors};
 use crate::inflight::InFlight;
 use crate::request::{Fault, Frontend, Op, Request, RequestId};
@@ -24,9 +25,6 @@ const FILE_ID: u64 = 2;
 /// How long the kernel may cache entries and attributes. Names never change, and `resize` invalidates the
 /// attributes explicitly.
 const VALID_SECONDS: u64 = 3600;
-
-/// Maximum number of requests read by one `poll`, so that completions are not starved.
-const REQUESTS_PER_POLL_MAX: usize = 64;
 
 const MAX_WRITE_BYTES: u32 = 1 << 20;
 
@@ -348,15 +346,6 @@ impl From<BadExtent> for Errno {
     }
 }
 
-fn errno(fault: Fault) -> Errno {
-    match fault {
-        Fault::Io => Errno::IO,
-        Fault::NoSpace => Errno::NOSPC,
-        Fault::NotSupported => Errno::OPNOTSUPP,
-        Fault::ReadOnly => Errno::ROFS,
-    }
-}
-
 impl AsFd for FuseFile {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.session.as_fd()
@@ -375,9 +364,18 @@ impl Frontend for FuseFile {
 
     /// Fails with `NotConnected` once the file system is unmounted or its connection aborted.
     fn poll(&mut self, requests: &mut Vec<Request>) -> io::Result<()> {
-        for _ in 0..REQUESTS_PER_POLL_MAX {
+        let mut batch: Batch = Batch::default();
+        loop {
             match self.session.receive()? {
-                Received::Message(message) => requests.extend(self.handle_message(message)?),
+                Received::Message(message) => {
+                    let request: Option<Request> = self.handle_message(message)?;
+                    let has_room: bool =
+                        batch.add(request.as_ref().map_or(0, |request| request.op.data_bytes()));
+                    requests.extend(request);
+                    if !has_room {
+                        break;
+                    }
+                }
                 Received::Nothing => break,
                 Received::Ended => {
                     let what = format!("the file system on `{}` is unmounted", self.directory.display());
@@ -394,7 +392,7 @@ impl Frontend for FuseFile {
             return;
         };
         let sent = match (outcome, pending) {
-            (Err(fault), _) => self.session.reply_error(unique, errno(fault)),
+            (Err(fault), _) => self.session.reply_error(unique, fault.into()),
             (Ok(_), PendingReply::Empty) => self.session.reply(unique, &[]),
             (Ok(_), PendingReply::Write { bytes }) => {
                 self.session.reply_structure(unique, &WriteOut { size: bytes, padding: 0 })

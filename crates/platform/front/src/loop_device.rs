@@ -1,7 +1,6 @@
 //! A loop device with direct I/O on a backing file, available under a device node of the caller's choice.
 
 mod handover;
-mod node;
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -14,8 +13,7 @@ use rustix::io::Errno;
 use thiserror::Error;
 
 use crate::extent::Access;
-use node::StagedNode;
-pub use node::{is_reserved_node, reserve_node};
+use crate::node::{StagedNode, reserve_node};
 
 /// How many loop devices to try. Another process may take a free device before we bind it.
 const ATTEMPTS_MAX: usize = 64;
@@ -55,7 +53,7 @@ pub enum LoopError {
     },
 }
 
-fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> LoopError {
+pub(crate) fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> LoopError {
     move |source| LoopError::Io { action, path: path.to_owned(), source }
 }
 

@@ -4,6 +4,7 @@ use std::io;
 use std::os::fd::AsFd;
 
 use block::Buffer;
+use rustix::io::Errno;
 use units::SectorRange;
 
 /// Identifies a request within its frontend until it is completed.
@@ -32,6 +33,16 @@ pub enum Op {
     },
 }
 
+impl Op {
+    /// The length of the data that is read or written.
+    pub(crate) fn data_bytes(self) -> u64 {
+        match self {
+            Self::Read(range) | Self::Write { range, .. } => range.bytes(),
+            Self::Flush | Self::Discard(_) | Self::WriteZeroes { .. } => 0,
+        }
+    }
+}
+
 /// One block request from a client.
 #[derive(Debug)]
 pub struct Request {
@@ -40,6 +51,13 @@ pub struct Request {
     pub op: Op,
     /// The data of a write, exactly as long as its range. `None` for other operations.
     pub payload: Option<Buffer>,
+}
+
+impl Request {
+    /// The memory that the request occupies until it is completed.
+    pub fn buffer_bytes(&self) -> u64 {
+        self.payload.as_ref().map_or(self.op.data_bytes(), |buffer| buffer.capacity() as u64)
+    }
 }
 
 /// Why a request failed. Each frontend maps this to its protocol's error number.
@@ -53,6 +71,17 @@ pub enum Fault {
     NotSupported,
     /// The device may not be written now (`EROFS` or `EPERM`).
     ReadOnly,
+}
+
+impl From<Fault> for Errno {
+    fn from(fault: Fault) -> Self {
+        match fault {
+            Fault::Io => Self::IO,
+            Fault::NoSpace => Self::NOSPC,
+            Fault::NotSupported => Self::OPNOTSUPP,
+            Fault::ReadOnly => Self::ROFS,
+        }
+    }
 }
 
 /// A source of block requests for one device. Its descriptor is readable whenever [`poll`](Self::poll) has

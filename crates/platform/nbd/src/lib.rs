@@ -28,12 +28,21 @@ pub fn socket_beside(file: &Path) -> PathBuf {
     file.parent().unwrap_or(file).with_file_name(socket.file_name().unwrap_or_default())
 }
 
+/// The symlink to the NBD socket of a device that has no backing file to be recognised by. It lies among the
+/// `sockets`, and has the device's `name` in /sys/block.
+pub fn socket_link(sockets: &Path, name: impl AsRef<Path>) -> PathBuf {
+    sockets.join(name).with_extension("nbd")
+}
+
 /// Finds the NBD socket of a block device. Returns `None` unless it is a loop device on one of Lockstep's
-/// FUSE files.
-pub fn socket_of(device: &Path) -> Option<PathBuf> {
+/// FUSE files, or has a [`socket_link`].
+pub fn socket_of(device: &Path, sockets: &Path) -> Option<PathBuf> {
     let number = device.metadata().ok()?.rdev();
     let (major, minor) = (rustix::fs::major(number), rustix::fs::minor(number));
-    let file = std::fs::read_to_string(format!("/sys/dev/block/{major}:{minor}/loop/backing_file")).ok()?;
-    let socket = socket_beside(Path::new(file.trim_end_matches('\n')));
+    let sysfs: PathBuf = format!("/sys/dev/block/{major}:{minor}").into();
+    let socket: PathBuf = match std::fs::read_to_string(sysfs.join("loop/backing_file")) {
+        Ok(file) => socket_beside(Path::new(file.trim_end_matches('\n'))),
+        Err(_) => socket_link(sockets, sysfs.read_link().ok()?.file_name()?).read_link().ok()?,
+    };
     socket.symlink_metadata().is_ok_and(|found| found.file_type().is_socket()).then_some(socket)
 }

@@ -140,7 +140,7 @@ impl Supervisor {
     /// outlive the worker.
     ///
     /// # Errors
-    /// `InvalidInput` if a limit is exceeded (255 bytes of name, 64 KiB of data, 16 descriptors, 1024
+    /// `InvalidInput` if a limit is exceeded (255 bytes of name, 64 KiB of data, 16 descriptors, 8192
     /// records); a socket error if the supervisor is gone.
     pub fn store(&mut self, name: &str, data: &[u8], fds: &[BorrowedFd<'_>]) -> io::Result<()> {
         self.request(&Message { kind: Kind::STORE, index: 0, name, data }, fds)

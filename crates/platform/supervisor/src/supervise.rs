@@ -19,7 +19,7 @@ use thiserror::Error;
 use crate::message::{self, Kind, Message};
 use crate::{EXIT_RESTART, SOCKET_VARIABLE};
 
-const RECORDS_MAX: usize = 1024;
+const RECORDS_MAX: usize = 8192;
 
 /// If the supervised process ran for this long before crashing, the supervisor resets its count of
 /// consecutive crashes.

@@ -28,6 +28,9 @@ const COLD_AFTER: Duration = Duration::from_secs(5);
 /// The minimum interval between two transactions that only drop idle extents.
 const COOLING_INTERVAL: Duration = Duration::from_secs(1);
 
+/// A write counts as sequential if this many extents directly before its own are active.
+const SEQUENTIAL_EXTENTS_MIN: usize = 4;
+
 /// The activity log transaction that is being written, and the waiting writes that may start once it is
 /// durable.
 #[derive(Debug)]
@@ -142,8 +145,9 @@ impl<T> ActivityLog<T> {
     }
 
     /// Builds the activity log transaction that activates the extents of the oldest waiting writes. Returns
-    /// `None` if none waits, a transaction is in flight, or all slots are referenced.
-    pub fn plan(&mut self) -> Option<AlUpdate> {
+    /// `None` if none waits, a transaction is in flight, or all slots are referenced. The device has
+    /// `device_extents` whole extents.
+    pub fn plan(&mut self, device_extents: u32, now: Instant) -> Option<AlUpdate> {
         if self.planned.is_some() || self.waiting.is_empty() {
             return None;
         }
@@ -167,25 +171,47 @@ impl<T> ActivityLog<T> {
                 self.reference(extent);
             }
             for extent in cold {
-                let slot = self.free.pop().unwrap_or_else(|| {
-                    let (_, (slot, _)) = self.idle.pop_first().expect("enough idle slots were counted");
-                    let old = self.slots[usize::from(slot)].extent;
-                    self.by_extent.remove(&old);
-                    evicted.push(old);
-                    slot
-                });
-                self.by_extent.insert(extent, slot);
-                self.slots[usize::from(slot)] = Slot { extent, references: 1, idle_since: 0 };
-                updates.push((slot, extent));
+                updates.push((self.activate(extent, &mut evicted), extent));
             }
             admitted.push(waiter);
         }
         if admitted.is_empty() {
             return None;
         }
+        let ahead: Vec<u32> = self.extents_ahead(&updates, device_extents);
+        updates.extend(ahead.iter().map(|&extent| (self.activate(extent, &mut evicted), extent)));
+        self.release(&ahead, now);
         let transaction = self.transaction(updates.clone());
         self.planned = Some(Planned { updates, admitted });
         Some(AlUpdate { transaction, evicted })
+    }
+
+    /// Gives `extent` a free or idle slot and one reference.
+    fn activate(&mut self, extent: u32, evicted: &mut Vec<u32>) -> u16 {
+        let slot: u16 = self.free.pop().unwrap_or_else(|| {
+            let (_, (slot, _)) = self.idle.pop_first().expect("enough idle slots were counted");
+            let old: u32 = self.slots[usize::from(slot)].extent;
+            self.by_extent.remove(&old);
+            evicted.push(old);
+            slot
+        });
+        self.by_extent.insert(extent, slot);
+        self.slots[usize::from(slot)] = Slot { extent, references: 1, idle_since: 0 };
+        slot
+    }
+
+    /// The extents that a sequential writer will need after the last of `updates`. Otherwise it would wait for a
+    /// flush after every 4 MiB. The window is as long as the run before it, so at most half of the run is in vain.
+    fn extents_ahead(&self, updates: &[(u16, u32)], device_extents: u32) -> Vec<u32> {
+        let Some(&(_, last)) = updates.last().filter(|_| self.waiting.is_empty()) else { return Vec::new() };
+        let is_active = |extent: &u32| self.by_extent.contains_key(extent);
+        let run: usize = (0..last).rev().take(UPDATES_MAX).take_while(is_active).count();
+        if run < SEQUENTIAL_EXTENTS_MIN {
+            return Vec::new();
+        }
+        let room: usize = (UPDATES_MAX - updates.len()).min((self.free.len() + self.idle.len()) / 2);
+        // An extent that this transaction evicts may be among them. It then only moves to another slot.
+        (last + 1..device_extents).take(run.min(room)).take_while(|extent| !is_active(extent)).collect()
     }
 
     /// Builds an activity log transaction that drops the extents that have been idle for [`COLD_AFTER`], if
@@ -231,7 +257,16 @@ impl<T> ActivityLog<T> {
     /// Records that the planned transaction is durable. Returns the admitted waiters, whose extents are now
     /// referenced.
     pub fn committed(&mut self) -> Vec<T> {
-        self.planned.take().map_or_else(Vec::new, |p| p.admitted)
+        let Some(Planned { mut admitted, .. }) = self.planned.take() else { return Vec::new() };
+        // Writes that arrived during the transaction often need only its extents.
+        while let Some((extents, waiter)) = self
+            .waiting
+            .pop_front_if(|(extents, _)| extents.iter().all(|extent| self.by_extent.contains_key(extent)))
+        {
+            extents.into_iter().for_each(|extent| self.reference(extent));
+            admitted.push(waiter);
+        }
+        admitted
     }
 
     /// Releases one reference to each of `extents`.
@@ -271,13 +306,63 @@ mod tests {
         let mut hot = ActivityLog::new(4, 7);
         assert_eq!(hot.acquire(&[1], 'a'), None);
         assert_eq!(hot.acquire(&[1, 2], 'b'), None);
-        let plan = hot.plan().expect("two wait");
+        let plan = hot.plan(1000, Instant(0)).expect("two wait");
         assert_eq!(plan.transaction.number, 7);
         assert_eq!(plan.transaction.updates, vec![(3, 1), (2, 2)], "slots from the last one down");
         assert_eq!(plan.evicted, vec![]);
-        assert_eq!(hot.plan(), None, "one transaction at a time");
+        assert_eq!(hot.plan(1000, Instant(0)), None, "one transaction at a time");
         assert_eq!(hot.committed(), vec!['a', 'b']);
         assert_eq!(hot.acquire(&[2], 'c'), Some('c'), "hot: nothing to write");
+    }
+
+    #[test]
+    fn writes_to_the_extent_in_flight_share_its_transaction() {
+        let mut hot = ActivityLog::new(4, 0);
+        hot.acquire(&[1], 'a');
+        hot.plan(1000, Instant(0));
+        for (extent, write) in [(1, 'b'), (2, 'c'), (1, 'd')] {
+            assert_eq!(hot.acquire(&[extent], write), None);
+        }
+        assert_eq!(hot.committed(), ['a', 'b']);
+    }
+
+    /// Writes to each extent in turn, and returns the extents of each transaction.
+    fn transactions(extents: impl Iterator<Item = u32>) -> Vec<Vec<u32>> {
+        let (mut hot, mut all) = (ActivityLog::new(200, 0), Vec::new());
+        for extent in extents {
+            if hot.acquire(&[extent], ()).is_none() {
+                all.push(
+                    hot.plan(1000, Instant(0))
+                        .unwrap()
+                        .transaction
+                        .updates
+                        .iter()
+                        .map(|update| update.1)
+                        .collect(),
+                );
+                assert_eq!(hot.committed().len(), 1);
+            }
+            hot.release(&[extent], Instant(0));
+        }
+        assert_eq!(hot.referenced(), 0);
+        all
+    }
+
+    #[test]
+    fn only_a_sequential_writer_gets_extents_ahead_and_none_beyond_the_device() {
+        let sequential = transactions(0..1000);
+        assert_eq!(sequential.concat(), Vec::from_iter(0..1000));
+        assert!(sequential.len() < 25 && sequential.iter().all(|extents| extents.len() <= UPDATES_MAX));
+        assert!(transactions((0..1000).step_by(2)).iter().all(|extents| extents.len() == 1));
+    }
+
+    #[test]
+    fn an_extent_ahead_is_not_used_before_its_transaction_is_durable() {
+        let mut hot = ActivityLog::new(67, 0);
+        hot.acquire(&[0, 1, 2, 3, 4], 'a');
+        hot.plan(1000, Instant(0));
+        assert_eq!(hot.acquire(&[5], 'b'), None);
+        assert_eq!(hot.committed(), ['a', 'b']);
     }
 
     #[test]
@@ -286,7 +371,7 @@ mod tests {
         let mut hot = ActivityLog::new(4, 0);
         hot.acquire(&[1], 'a');
         hot.acquire(&[2], 'b');
-        hot.plan();
+        hot.plan(1000, Instant(0));
         hot.committed();
         hot.release(&[1], at(1));
         assert_eq!(hot.plan_cooling(at(5)), None, "not idle for long enough");
@@ -297,7 +382,7 @@ mod tests {
         assert_eq!(hot.acquire(&[1], 'c'), None, "cold");
         assert_eq!(hot.committed(), vec![]);
         assert_eq!(hot.next_cooling(), None, "a write waits");
-        assert_eq!(hot.plan().map(|p| p.transaction.updates), Some(vec![(3, 1)]));
+        assert_eq!(hot.plan(1000, Instant(0)).map(|p| p.transaction.updates), Some(vec![(3, 1)]));
         hot.committed();
         assert_eq!(hot.next_cooling(), Some(at(11)));
     }
@@ -307,14 +392,14 @@ mod tests {
         let mut hot = ActivityLog::new(2, 0);
         hot.acquire(&[1], 'a');
         hot.acquire(&[2], 'b');
-        hot.plan();
+        hot.plan(1000, Instant(0));
         hot.committed();
         hot.acquire(&[3], 'c');
-        assert_eq!(hot.plan(), None);
+        assert_eq!(hot.plan(1000, Instant(0)), None);
         assert!(hot.is_starving(), "both slots are referenced");
         hot.release(&[2], Instant(0));
         hot.release(&[1], Instant(0));
-        let plan = hot.plan().expect("slots are idle now");
+        let plan = hot.plan(1000, Instant(0)).expect("slots are idle now");
         assert_eq!(plan.evicted, vec![2]);
         assert_eq!(hot.committed(), vec!['c']);
         assert_eq!(hot.acquire(&[1], 'd'), Some('d'));

@@ -22,7 +22,7 @@ const EXTENT_BITS: u64 = 1024;
 pub(crate) fn take_dirty_pages(bitmap: &mut Bitmap) -> Vec<MetaBlock> {
     let mut blocks = Vec::new();
     while let Some(page) = bitmap.take_dirty_page() {
-        blocks.push(MetaBlock::BitmapPage { page: page as u32, bytes: Box::new(bitmap.page(page)) });
+        blocks.push(MetaBlock::BitmapPage { page: page as u32, bits: bitmap.page(page) });
     }
     blocks
 }
@@ -158,7 +158,9 @@ impl Resource {
         if is_primary && disk.activity_log.is_starving() && !disk.would_apply_activity_log() {
             return;
         }
-        let plan = disk.activity_log.plan().or_else(|| disk.activity_log.plan_cooling(ctx.now));
+        let extents: u32 = (disk.bitmap.bits() / EXTENT_BITS) as u32;
+        let plan =
+            disk.activity_log.plan(extents, ctx.now).or_else(|| disk.activity_log.plan_cooling(ctx.now));
         let Some(AlUpdate { transaction, evicted }) = plan else {
             if disk.activity_log.is_starving() {
                 // Extents stay referenced until the peer confirms their epoch, so close the epoch.
@@ -192,8 +194,7 @@ impl Resource {
                 .into_iter()
                 .filter_map(|page| {
                     let dirty = disk.bitmap.take_dirty(page);
-                    let bytes = || Box::new(disk.bitmap.page(page));
-                    dirty.then(|| MetaBlock::BitmapPage { page: page as u32, bytes: bytes() })
+                    dirty.then(|| MetaBlock::BitmapPage { page: page as u32, bits: disk.bitmap.page(page) })
                 })
                 .collect();
             if !blocks.is_empty() {

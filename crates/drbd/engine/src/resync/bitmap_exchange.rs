@@ -4,7 +4,7 @@ use drbd_format::names::{ConnectionState as C, DiskState as D};
 use drbd_format::wire::Packet;
 
 use crate::device::Device;
-use crate::event::{IoFault, Tag};
+use crate::event::{Action, IoFault, Tag};
 use crate::request::disk_ops::DiskOpKind;
 use crate::resource::Resource;
 use crate::state::State;
@@ -44,9 +44,8 @@ impl Resource {
         let use_rle = self.connection.options().use_rle;
         let Self { devices, ctx, connection, .. } = self;
         let Some(disk) = devices.get(&volume).and_then(|d| d.disk.as_ref()) else { return };
-        let mut sender = drbd_format::bitmap::BitmapSender::new();
-        while let Some(packet) = sender.next_packet(&disk.bitmap, &connection.agreed(), use_rle) {
-            connection.send(ctx, volume, packet, None);
+        if let Some(socket) = connection.sockets.data() {
+            ctx.out.push(Action::SendBitmap { socket, volume, bitmap: disk.bitmap.clone(), use_rle });
         }
     }
 

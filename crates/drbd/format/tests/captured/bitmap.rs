@@ -78,7 +78,10 @@ fn pages_are_what_lies_on_disk() {
     let raw = capture("md-01-drbd0.raw.zst");
     let mut bitmap = Bitmap::of_device(130_992);
     bitmap.set_all();
-    assert_eq!(bitmap.page(0)[2040..2056], [255, 255, 255, 255, 255, 255, 0x3f, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
+    assert_eq!(
+        bitmap.page(0).bytes()[2040..2056],
+        [255, 255, 255, 255, 255, 255, 0x3f, 0, 0, 0, 0, 0, 0, 0, 0, 0]
+    );
     bitmap.load_page(0, &raw[..4096]);
     assert_eq!((bitmap.count(), bitmap.dirty_pages().count()), (0, 0));
     bitmap.load_page(0, &[0xff; 4096]);

@@ -116,7 +116,7 @@ fn dump_md_and_apply_al_read_what_we_wrote() {
     }
     disk.write_all_at(&block.encode(), layout.md_offset_bytes).expect("written");
     disk.write_all_at(&log, layout.al_offset_bytes).expect("written");
-    disk.write_all_at(&bitmap.page(0), layout.bm_offset_bytes).expect("written");
+    disk.write_all_at(&bitmap.page(0).bytes(), layout.bm_offset_bytes).expect("written");
 
     let dump = drbdmeta(&path, "internal", &["dump-md"]);
     for line in

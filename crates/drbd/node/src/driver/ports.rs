@@ -11,6 +11,8 @@ use drbd_engine::handlers::HandlerCall;
 use drbd_engine::resync_after::ResyncActivity;
 use drbd_format::meta::DiskSizes;
 
+use super::BitmapPackets;
+
 /// Identifies a submitted disk operation: the engine's tag, and whether it concerns data or meta-data.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct DiskToken(pub u64);
@@ -107,6 +109,10 @@ pub trait Ports {
     fn connect(&mut self, local: SocketAddr, peer: SocketAddr, sockets: SocketOptions);
     /// Queues an encoded packet and its payload on a socket.
     fn send(&mut self, socket: SocketId, head: Vec<u8>, data: Option<Chunk>);
+    /// Queues the packets of a bitmap on a socket.
+    fn send_bitmap(&mut self, socket: SocketId, packets: BitmapPackets) {
+        packets.for_each(|packet| self.send(socket, packet, None));
+    }
     /// Closes a socket. With `drain`, its queued data is sent first.
     fn close(&mut self, socket: SocketId, drain: bool);
     /// Completes an application request.

@@ -6,7 +6,8 @@ use std::ops::Range;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::sync::Arc;
 
-use super::thread_pool::ThreadPool;
+use os::thread_pool::ThreadPool;
+
 use crate::zeroing::Zeroing;
 
 /// Maximum number of concurrent reads, writes and flushes per disk when io_uring is unavailable.
@@ -68,8 +69,8 @@ impl Disk {
     pub fn new(fd: OwnedFd) -> Self {
         Self {
             open: Arc::new(SharedDevice { file: File::from(fd), zeroing: Zeroing::default() }),
-            transfers: ThreadPool::new(TRANSFER_THREADS),
-            zeroings: ThreadPool::new(ZEROING_THREADS),
+            transfers: ThreadPool::new("drbd-disk", TRANSFER_THREADS),
+            zeroings: ThreadPool::new("drbd-disk", ZEROING_THREADS),
         }
     }
 

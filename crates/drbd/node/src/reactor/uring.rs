@@ -17,10 +17,14 @@ const ENTRIES: u32 = 256;
 /// a disk transfer.
 const WATCH: u64 = u64::MAX;
 
+/// Copying this much to a socket takes far longer than a system call.
+const LARGE_BYTES: usize = 128 << 10;
+
 /// An io_uring that only its creating thread may submit to.
 pub struct Uring {
     uring: IoUring,
     backlog: VecDeque<squeue::Entry>,
+    queued_write_bytes: usize,
     is_watching: bool,
 }
 
@@ -33,7 +37,7 @@ impl Uring {
         let uring = IoUring::builder().setup_single_issuer().setup_defer_taskrun().build(ENTRIES)?;
         // A system call filter may allow io_uring_setup(2) and refuse io_uring_enter(2).
         uring.submit()?;
-        Ok(Self { uring, backlog: VecDeque::new(), is_watching: false })
+        Ok(Self { uring, backlog: VecDeque::new(), queued_write_bytes: 0, is_watching: false })
     }
 
     /// Queues a read, write or flush of `file` for io_uring. `file` must stay open until `wait` returns the
@@ -45,6 +49,7 @@ impl Uring {
                 opcode::Read::new(fd, into, len as u32).offset(offset).build()
             }
             Transfer::Write { from, len, offset, flags } => {
+                self.queued_write_bytes += len;
                 opcode::Write::new(fd, from, len as u32).offset(offset).rw_flags(flags).build()
             }
             Transfer::Flush => opcode::Fsync::new(fd).flags(types::FsyncFlags::DATASYNC).build(),
@@ -53,10 +58,19 @@ impl Uring {
     }
 
     fn refill(&mut self) {
+        self.queued_write_bytes = 0;
         let mut submission = self.uring.submission();
         // SAFETY: the reactor keeps the buffers and the descriptor of a call until it has the result.
         while self.backlog.front().is_some_and(|sqe| unsafe { submission.push(sqe) }.is_ok()) {
             self.backlog.pop_front();
+        }
+    }
+
+    /// After an error the transfers stay queued.
+    pub fn start_large_writes(&mut self) {
+        if self.queued_write_bytes >= LARGE_BYTES {
+            self.refill();
+            let _ = self.uring.submit();
         }
     }
 

@@ -12,7 +12,7 @@ use crate::device_names::DeviceNames;
 use crate::frontends::{CloseError, FrontendContext, Frontends, Geometry};
 use crate::resource_thread::{Outcome, ThreadHandle};
 
-/// Why the loop device, FUSE file and NBD socket that give access to a Primary DRBD device cannot be created.
+/// Why the block device and NBD socket that give access to a Primary DRBD device cannot be created.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum OpenError {
     #[error("the resource's thread has exited")]
@@ -59,7 +59,7 @@ impl Registry {
         Ok(outcome)
     }
 
-    /// Makes a DRBD minor Secondary, after closing the loop device, FUSE file and NBD socket that give access
+    /// Makes a DRBD minor Secondary, after closing the block device and NBD socket that give access
     /// to it. If the role change is refused, they are reopened.
     pub(super) fn demote(&self, entry: &ResourceEntry, config: &mut ResourceConfig, minor: u32) -> Outcome {
         let Some(&(volume, _)) = config.record.minors.get(&minor) else { return Ok(Vec::new()) };
@@ -74,7 +74,7 @@ impl Registry {
         outcome
     }
 
-    /// Creates the loop device, FUSE file and NBD socket that give access to a Primary DRBD minor, unless
+    /// Creates the block device and NBD socket that give access to a Primary DRBD minor, unless
     /// they exist or the device's size is zero.
     pub(super) fn open_frontends(
         &self,
@@ -99,7 +99,7 @@ impl Registry {
             thread,
             handover: &self.handover,
         };
-        let frontends = Frontends::open(&context, geometry, &names)
+        let frontends = Frontends::open(&context, self.device_kind, geometry, &names)
             .map_err(|error| OpenError::Frontends { minor, error })?;
         config.frontends.insert(minor, frontends);
         Ok(())

@@ -1,6 +1,7 @@
 //! The commands that other threads send to a resource's thread, and their execution.
 
-use std::os::fd::{AsFd, OwnedFd};
+use std::io;
+use std::os::fd::OwnedFd;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::mpsc::{Sender, channel};
@@ -11,12 +12,12 @@ use drbd_engine::Instant;
 use drbd_engine::event::{AdminCommand, CommandId, Event};
 use drbd_engine::handlers::HandlerRun;
 use drbd_format::meta::Layout;
-use front::{Frontend, LoopResizer};
+use front::Frontend;
 
 use super::{ResourceThread, ServedFrontend, VolumeDisks, key};
 use crate::cpu_mask;
 use crate::event_log::EventLog;
-use crate::reactor::{Disk, Interest};
+use crate::reactor::Disk;
 
 /// The open backing devices of a volume.
 #[derive(Debug)]
@@ -30,6 +31,15 @@ pub struct OpenDisk {
 
 /// The result of an administrative command: warnings on success, or a refusal.
 pub type Outcome = Result<Vec<String>, Refusal>;
+
+/// Gives a block device its frontend's size. It may wait for the resource's thread, so it must run on another.
+pub type Resizer = Arc<dyn Fn() -> io::Result<()> + Send + Sync>;
+
+pub fn apply_size(resizer: &Resizer) {
+    if let Err(error) = resizer() {
+        tracing::warn!(%error, "cannot resize the block device; it keeps its old size until the next promotion");
+    }
+}
 
 /// A message from another thread to a resource's thread.
 #[allow(clippy::large_enum_variant, reason = "administrative commands are rare and moved only once")]
@@ -54,8 +64,8 @@ pub enum ThreadCommand {
         /// Receives a message once the resource's thread has started to take I/O requests from `front`.
         reply: Sender<()>,
     },
-    /// Registers the object that updates a volume's loop device whenever the volume is resized.
-    SetLoopResizer { volume: u16, resizer: LoopResizer },
+    /// Registers the object that updates a volume's block device whenever the volume is resized.
+    SetResizer { volume: u16, resizer: Resizer },
     /// Stops serving a frontend. Replies with the frontend once its requests in flight have completed.
     RemoveFrontend { number: u32, reply: Sender<Option<Box<dyn Frontend + Send>>> },
     /// A handler has exited with the code `status`.
@@ -164,7 +174,7 @@ impl ResourceThread {
                     self.driver.ports.disks.remove(&volume);
                 }
             }
-            ThreadCommand::SetLoopResizer { volume, resizer } => {
+            ThreadCommand::SetResizer { volume, resizer } => {
                 self.driver.ports.resizers.insert(volume, resizer);
             }
             ThreadCommand::AddFrontend { volume, number, mut front, reply } => {
@@ -175,25 +185,26 @@ impl ResourceThread {
                 if sectors != 0 {
                     front.resize(sectors * units::SECTOR_BYTES);
                 }
-                if let Err(error) = self.driver.ports.reactor.watch(
+                let ports = &mut self.driver.ports;
+                match ServedFrontend::new(
+                    volume,
                     key::FRONTEND | u64::from(number),
-                    front.as_fd(),
-                    Interest::READ,
+                    front,
+                    &mut ports.reactor,
                 ) {
+                    Ok(served) => {
+                        ports.frontends.insert(number, served);
+                        let _ = reply.send(());
+                    }
                     // Dropping `reply` shows the caller that the frontend is not served.
-                    tracing::error!(%error, "cannot watch a device's frontend; it is not served");
-                    return;
+                    Err(error) => {
+                        tracing::error!(%error, "cannot watch a device's frontend; it is not served")
+                    }
                 }
-                let served = ServedFrontend { volume, front, in_flight: 0, removal_reply: None };
-                self.driver.ports.frontends.insert(number, served);
-                let _ = reply.send(());
             }
             ThreadCommand::RemoveFrontend { number, reply } => {
                 match self.driver.ports.frontends.get_mut(&number) {
-                    Some(served) => {
-                        let _ = self.driver.ports.reactor.unwatch(served.front.as_fd());
-                        served.removal_reply = Some(reply);
-                    }
+                    Some(served) => served.begin_removal(&mut self.driver.ports.reactor, reply),
                     None => {
                         let _ = reply.send(None);
                     }
@@ -223,9 +234,7 @@ impl ResourceThread {
             ThreadCommand::SetEventLog(event_log) => self.event_log = Some(event_log),
             ThreadCommand::Drain(reply) => {
                 let ports = &mut self.driver.ports;
-                for served in ports.frontends.values() {
-                    let _ = ports.reactor.unwatch(served.front.as_fd());
-                }
+                ports.frontends.values_mut().for_each(|served| served.close(&mut ports.reactor));
                 self.draining.push(reply);
             }
             ThreadCommand::Stop(stopped) => self.stopping = Some(stopped),

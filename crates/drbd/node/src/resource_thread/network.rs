@@ -9,8 +9,8 @@ use super::{ConnectAttempt, ResourceThread, SystemPorts, key};
 use crate::peer_socket::{self, PeerSocket};
 use crate::reactor::Interest;
 
-/// Maximum bytes read from one socket per loop iteration, so that other event sources are not starved.
-const READ_BYTES_PER_TURN: usize = 4 << 20;
+/// Maximum bytes read from one socket per loop iteration, so that the disk works while more is received.
+const READ_BYTES_PER_TURN: usize = 256 << 10;
 
 impl ResourceThread {
     /// Writes queued data to the replication sockets. Returns true if this caused an event for the DRBD state

@@ -12,9 +12,9 @@ use drbd_format::meta::DiskSizes;
 use front::Fault;
 use os::clock::boottime_ns;
 
-use super::commands::Outcome;
-use super::{ConnectAttempt, SystemPorts, key};
-use crate::driver::{Area, Chunk, DiskOp, DiskToken, Ports};
+use super::commands::{Outcome, apply_size};
+use super::{ConnectAttempt, RequestOrigin, SystemPorts, key};
+use crate::driver::{Area, BitmapPackets, Chunk, DiskOp, DiskToken, Ports};
 use crate::peer_socket;
 use crate::reactor::{Disk, Interest};
 
@@ -80,6 +80,12 @@ impl Ports for SystemPorts {
         }
     }
 
+    fn send_bitmap(&mut self, socket: SocketId, packets: BitmapPackets) {
+        if let Some(socket) = self.sockets.get_mut(&socket.0) {
+            socket.push_bitmap(packets);
+        }
+    }
+
     fn close(&mut self, socket: SocketId, drain: bool) {
         if let Some(peer) = self.sockets.get_mut(&socket.0).filter(|s| drain && !s.is_empty()) {
             peer.draining = true;
@@ -89,34 +95,29 @@ impl Ports for SystemPorts {
     }
 
     fn complete(&mut self, _volume: u16, request: IoRequestId, outcome: Result<Option<Chunk>, RequestError>) {
-        let Some((number, id)) = self.requests.remove(&request) else { return };
-        let Some(served) = self.frontends.get_mut(&number) else { return };
-        served.in_flight -= 1;
+        let Some(RequestOrigin { frontend, id, buffer_bytes }) = self.requests.remove(&request) else {
+            return;
+        };
+        let Some(served) = self.frontends.get_mut(&frontend) else { return };
         let outcome = match outcome {
             Ok(chunk) => Ok(chunk.map(Chunk::into_buffer)),
             Err(RequestError::Io) => Err(Fault::Io),
             Err(RequestError::NotPrimary) => Err(Fault::ReadOnly),
         };
-        served.front.complete(id, outcome);
+        served.complete(id, buffer_bytes, outcome);
     }
 
     fn resized(&mut self, volume: u16, sectors: u64) {
         if sectors == 0 {
             return;
         }
-        for served in self.frontends.values_mut().filter(|served| served.volume == volume) {
-            served.front.resize(sectors * units::SECTOR_BYTES);
+        for served in self.frontends.values_mut().filter(|served| served.volume() == volume) {
+            served.resize(sectors * units::SECTOR_BYTES);
         }
         let Some(resizer) = self.resizers.get(&volume).cloned() else { return };
-        // Resizing the loop device queries the FUSE file, which this thread serves, so it needs another
-        // thread.
-        let spawned = std::thread::Builder::new().name("size".to_owned()).spawn(move || {
-            if let Err(error) = resizer.update_size() {
-                tracing::warn!(%error, "cannot resize the loop device; it keeps its old size until the next promotion");
-            }
-        });
+        let spawned = std::thread::Builder::new().name("size".to_owned()).spawn(move || apply_size(&resizer));
         if let Err(error) = spawned {
-            tracing::error!(%error, "cannot resize the loop device; it keeps its old size until the next promotion");
+            tracing::error!(%error, "cannot resize the block device; it keeps its old size until the next promotion");
         }
     }
 

@@ -3,27 +3,30 @@
 use drbd_engine::event::{Event, IoRequest, IoRequestId};
 use front::{Op, Request};
 
-use super::{ResourceThread, ServedFrontend};
+use super::{RequestOrigin, ResourceThread};
 
 impl ResourceThread {
     pub(super) fn poll_frontend(&mut self, number: u32) {
-        let mut requests = Vec::new();
-        let Some(served) = self.driver.ports.frontends.get_mut(&number) else { return };
-        if served.removal_reply.is_some() || !self.draining.is_empty() {
+        let ports = &mut self.driver.ports;
+        let Some(served) = ports.frontends.get_mut(&number).filter(|_| self.draining.is_empty()) else {
             return;
-        }
-        let volume = served.volume;
-        if let Err(error) = served.front.poll(&mut requests) {
-            tracing::error!(%error, "a device's frontend failed and is no longer served");
-            self.driver.ports.frontends.remove(&number);
-            return;
-        }
-        served.in_flight += requests.len() as u32;
-        for Request { id, op, payload } in requests {
+        };
+        let volume: u16 = served.volume();
+        let requests: Vec<Request> = match served.poll(&mut ports.reactor) {
+            Ok(requests) => requests,
+            Err(error) => {
+                tracing::error!(%error, "a device's frontend failed and is no longer served");
+                ports.frontends.remove(&number);
+                return;
+            }
+        };
+        for request in requests {
+            let buffer_bytes: u64 = request.buffer_bytes();
+            let Request { id, op, payload } = request;
             let ports = &mut self.driver.ports;
             ports.request_counter += 1;
             let request = IoRequestId(ports.request_counter);
-            ports.requests.insert(request, (number, id));
+            ports.requests.insert(request, RequestOrigin { frontend: number, id, buffer_bytes });
             let op = match op {
                 Op::Read(range) => IoRequest::Read(range),
                 Op::Write { range, fua } => IoRequest::Write { range, fua },
@@ -40,7 +43,7 @@ impl ResourceThread {
     /// one batch for each frontend (the server that exposes a DRBD device to applications).
     pub(super) fn send_replies(&mut self) {
         for served in self.driver.ports.frontends.values_mut() {
-            served.front.send_replies();
+            served.end_turn(&mut self.driver.ports.reactor);
         }
     }
 
@@ -54,18 +57,9 @@ impl ResourceThread {
                 let _ = reply.send(());
             }
         }
-        let idle: Vec<u32> = ports
+        ports
             .frontends
-            .iter()
-            .filter(|(_, served)| served.removal_reply.is_some() && served.in_flight == 0)
-            .map(|(&number, _)| number)
-            .collect();
-        for number in idle {
-            if let Some(ServedFrontend { front, removal_reply: Some(reply), .. }) =
-                ports.frontends.remove(&number)
-            {
-                let _ = reply.send(Some(front));
-            }
-        }
+            .extract_if(.., |_, served| served.is_removable())
+            .for_each(|(_, served)| served.finish_removal());
     }
 }

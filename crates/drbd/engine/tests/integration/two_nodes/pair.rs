@@ -276,6 +276,14 @@ impl Pair {
                     self.sent.push((n, packet.clone()));
                     self.nodes[1 - n].due.push_back(PendingEvent::Packet(socket, volume, packet, payload));
                 }
+                Action::SendBitmap { socket, volume, bitmap, use_rle } => {
+                    let mut sender = drbd_format::bitmap::BitmapSender::new();
+                    while let Some(packet) = sender.next_packet(&bitmap, &self.agreed, use_rle) {
+                        self.numbers += 1;
+                        self.sent.push((n, packet.clone()));
+                        self.nodes[1 - n].due.push_back(PendingEvent::Packet(socket, volume, packet, None));
+                    }
+                }
                 Action::Log { text, .. } => self.log.push(text),
                 _ => {}
             }

@@ -1,13 +1,13 @@
 //! Creates and replaces device nodes atomically, so that the name always exists.
 
 use std::ffi::OsString;
-use std::fs::Permissions;
+use std::fs::{File, Permissions};
 use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{CWD, FileType, Mode};
 
-use super::{LoopError, failed};
+use crate::loop_device::{LoopError, failed};
 
 /// A device number that no driver can have, so opening a node with it fails with `ENXIO`.
 const NO_DEVICE: u64 = 0;
@@ -22,8 +22,16 @@ const GROUP: &str = "disk";
 /// # Errors
 /// `NodeOccupied` if something else has the name; otherwise from mknod(2) and rename(2).
 pub fn reserve_node(node: &Path) -> Result<(), LoopError> {
+    make_node(node, NO_DEVICE)
+}
+
+/// Creates a node for the block device with the number `device`, replacing any block device node at `node`.
+///
+/// # Errors
+/// As for [`reserve_node`].
+pub fn make_node(node: &Path, device: u64) -> Result<(), LoopError> {
     let staged = StagedNode::beside(node)?;
-    staged.make(NO_DEVICE)?;
+    staged.make(device)?;
     staged.rename_to(node)
 }
 
@@ -34,12 +42,12 @@ pub fn is_reserved_node(node: &Path) -> bool {
 }
 
 /// A device node under a hidden temporary name. It is removed on drop unless it was renamed.
-pub(super) struct StagedNode(PathBuf);
+pub(crate) struct StagedNode(PathBuf);
 
 impl StagedNode {
     /// Chooses a hidden temporary name in the directory of `node`, under which a block device node can be
     /// created and then renamed to `node`. Fails if `node` exists and is not a block device.
-    pub(super) fn beside(node: &Path) -> Result<Self, LoopError> {
+    pub(crate) fn beside(node: &Path) -> Result<Self, LoopError> {
         if node.symlink_metadata().is_ok_and(|found| !found.file_type().is_block_device()) {
             return Err(LoopError::NodeOccupied { node: node.to_owned() });
         }
@@ -49,21 +57,31 @@ impl StagedNode {
         Ok(Self(node.with_file_name(name)))
     }
 
-    pub(super) fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         &self.0
     }
 
-    pub(super) fn make(&self, device: u64) -> Result<(), LoopError> {
+    fn make_private(&self, kind: FileType, device: u64) -> Result<(), LoopError> {
         drop(std::fs::remove_file(&self.0));
-        rustix::fs::mknodat(CWD, &self.0, FileType::BlockDevice, Mode::RUSR | Mode::WUSR, device)
-            .map_err(|e| failed("make the device node", &self.0)(e.into()))?;
+        rustix::fs::mknodat(CWD, &self.0, kind, Mode::RUSR | Mode::WUSR, device)
+            .map_err(|e| failed("make the device node", &self.0)(e.into()))
+    }
+
+    /// Opens a character device by its number, because a container's /dev lacks the kernel's node.
+    pub(crate) fn open_character_device(self, device: u64) -> Result<File, LoopError> {
+        self.make_private(FileType::CharacterDevice, device)?;
+        File::options().read(true).write(true).open(&self.0).map_err(failed("open", &self.0))
+    }
+
+    pub(crate) fn make(&self, device: u64) -> Result<(), LoopError> {
+        self.make_private(FileType::BlockDevice, device)?;
         // If the group does not exist or chown is not permitted, the node keeps its creator's group.
         drop(std::os::unix::fs::chown(&self.0, None, disk_group()));
         std::fs::set_permissions(&self.0, Permissions::from_mode(MODE))
             .map_err(failed("set the mode of", &self.0))
     }
 
-    pub(super) fn rename_to(&self, node: &Path) -> Result<(), LoopError> {
+    pub(crate) fn rename_to(&self, node: &Path) -> Result<(), LoopError> {
         std::fs::rename(&self.0, node).map_err(failed("rename the device node to", node))
     }
 }
