@@ -34,6 +34,7 @@ pub const INTEROP: &[(&str, &str)] = &[
     ("cluster", "interop-cluster"),
     ("scheduler", "interop-cluster"),
     ("drbd", "interop-drbd"),
+    ("ublk", "interop-ublk"),
 ];
 
 /// Builds the program of the crate `name` with optimisation, and returns a command for it.

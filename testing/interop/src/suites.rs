@@ -19,6 +19,7 @@ mod locks;
 mod nbd;
 pub mod release;
 mod scheduler;
+mod ublk;
 
 use crate::scenario::Selection;
 
@@ -116,6 +117,11 @@ pub const SUITES: &[Suite] = &[
         run: scheduler::run,
     },
     Suite { name: "drbd", against: "the kernel's DRBD in User Mode Linux, as peer", run: drbd::run },
+    Suite {
+        name: "ublk",
+        against: "the kernel's ublk in QEMU, with the kernel's DRBD as peer",
+        run: ublk::run,
+    },
     Suite {
         name: "release",
         against: "an earlier release of Lockstep: its stored state, upgrades from it, and its nodes and tools",

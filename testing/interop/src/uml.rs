@@ -1,4 +1,4 @@
-//! Nodes that have their own kernel: User Mode Linux on a bridge in a private network namespace.
+//! Nodes that have their own kernel: User Mode Linux or [QEMU](crate::qemu), on a bridge in a private network namespace.
 
 mod guest;
 mod machine;
@@ -6,7 +6,7 @@ mod node;
 mod segment;
 
 pub use guest::{GUEST_VARIABLE, MAILBOX, guest_main};
-pub use machine::Machine;
+pub use machine::{Emulator, Machine};
 pub use node::Node;
 pub use segment::Segment;
 

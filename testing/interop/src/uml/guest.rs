@@ -21,7 +21,7 @@ pub const GUEST_VARIABLE: &str = "lockstep_guest";
 pub const MAILBOX: &str = "/mailbox";
 
 /// The kernel modules that every node loads.
-const MODULES: &[&str] = &["drbd", "loop", "ipv6"];
+const MODULES: &[&str] = &["drbd", "loop"];
 
 /// Runs as the init process of a User Mode Linux node. Powers the node off on failure.
 pub fn guest_main(name: &OsStr) -> ! {
@@ -48,7 +48,13 @@ fn run(name: &str) -> anyhow::Result<()> {
         value.map(str::to_owned).with_context(|| format!("no parameter {key}"))
     };
     let modules = format!("{}/{}/kernel", parameter("lockstep_modules")?, kernel_release()?);
-    enter_root(&modules, &parameter("lockstep_mailbox")?)?;
+    // Only User Mode Linux mounts host directories by their path. Under QEMU, the initrd has loaded overlayfs.
+    if let Ok(mailbox) = parameter("lockstep_mailbox") {
+        output(&mut words(&format!("insmod {modules}/fs/overlayfs/overlay.ko")))?;
+        enter_root(&format!("-t hostfs -o {mailbox}"))?;
+    } else {
+        enter_root("-t 9p -o trans=virtio,msize=512000")?;
+    }
     output(&mut words(&format!("hostname {name}")))?;
     let address = parameter("lockstep_address")?;
     fs::write("/etc/hosts", format!("127.0.0.1 localhost\n{address} {name}\n"))?;
@@ -61,6 +67,9 @@ fn run(name: &str) -> anyhow::Result<()> {
     )?;
     for module in MODULES {
         output(&mut words(&format!("modprobe {module}")))?;
+    }
+    if !Path::new("/proc/sys/net/ipv6").exists() {
+        output(&mut words("modprobe ipv6"))?;
     }
     for line in
         ["ip link set lo up", &format!("ip addr add {address}/24 brd + dev vec0"), "ip link set vec0 up"]
@@ -95,10 +104,9 @@ fn kernel_release() -> anyhow::Result<String> {
 
 /// Changes the User Mode Linux node's root to a writable overlay, made of a tmpfs on top of the host's
 /// read-only root.
-fn enter_root(modules: &str, mailbox: &str) -> anyhow::Result<()> {
+fn enter_root(mailbox_options: &str) -> anyhow::Result<()> {
     for line in [
         "mount -t sysfs sysfs /sys",
-        &format!("insmod {modules}/fs/overlayfs/overlay.ko"),
         "mount -t tmpfs -o mode=755 tmpfs /mnt",
         "mkdir /mnt/upper /mnt/work /mnt/root",
         "mount -t overlay -o lowerdir=/,upperdir=/mnt/upper,workdir=/mnt/work node /mnt/root",
@@ -110,7 +118,7 @@ fn enter_root(modules: &str, mailbox: &str) -> anyhow::Result<()> {
         "mount -t tmpfs -o mode=1777 tmpfs /mnt/root/tmp",
         "mount -t tmpfs -o mode=755 tmpfs /mnt/root/var/lib/drbd",
         "mkdir -p /mnt/root/run/lock /mnt/root/run/drbd",
-        &format!("mount -t hostfs -o {mailbox} mailbox /mnt/root{MAILBOX}"),
+        &format!("mount {mailbox_options} mailbox /mnt/root{MAILBOX}"),
     ] {
         output(&mut words(line))?;
     }

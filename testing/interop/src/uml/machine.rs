@@ -1,4 +1,4 @@
-//! The host's side of a User Mode Linux machine.
+//! The host's side of a User Mode Linux or QEMU machine.
 
 use std::collections::HashMap;
 use std::fs::{self, File};
@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail};
 
 use super::{GUEST_VARIABLE, KERNEL, Segment};
+use crate::qemu;
 use crate::subprocess::{self, Finished};
 
 /// The directory of the kernel's modules, with one subdirectory per release.
@@ -23,6 +24,14 @@ const MEMORY: &str = "384M";
 /// The time limit for booting a User Mode Linux node. Booting takes about 5 seconds on two idle cores, and
 /// more than a minute on busy ones.
 const BOOT_TIME_MAX: Duration = Duration::from_secs(240);
+
+/// What runs a machine's kernel. Scripts see the same disk and network names in both.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Emulator {
+    UserModeLinux,
+    /// Needs [`qemu::install`].
+    Qemu,
+}
 
 /// The replies received so far on the serial line of a User Mode Linux node.
 #[derive(Default)]
@@ -53,7 +62,7 @@ impl ReplyQueue {
     }
 }
 
-/// A running User Mode Linux machine. Dropping it cuts its power and removes its tap device.
+/// A running machine. Dropping it cuts its power and removes its tap device.
 pub struct Machine {
     name: String,
     /// Whether the tap device still belongs to this machine. A successor has one with the same name.
@@ -66,9 +75,10 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// Boots a User Mode Linux node on the test network. `shared_dir` holds its console log and the files through
+    /// Boots a node on the test network. `shared_dir` holds its console log and the files through
     /// which it receives scripts, and `disk` becomes /dev/ubda.
     pub fn boot(
+        emulator: Emulator,
         segment: &Segment,
         name: &str,
         address: &str,
@@ -82,8 +92,8 @@ impl Machine {
         let console = File::create(shared_dir.join("console"))?;
         // A node's processes trace each other. In their own pid namespace they all die with the first.
         let mut uml = Command::new("unshare")
-            .args(["--pid", "--fork", "--kill-child", KERNEL])
-            .args(parameters(name, address, shared_dir, disk)?)
+            .args(["--pid", "--fork", "--kill-child"])
+            .args(command_line(emulator, name, address, shared_dir, disk)?)
             .env("TMPDIR", "/dev/shm")
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -184,13 +194,31 @@ fn tap(name: &str) -> String {
     format!("t-{name}")
 }
 
-fn parameters(name: &str, address: &str, directory: &Path, disk: &Path) -> anyhow::Result<Vec<String>> {
+fn command_line(
+    emulator: Emulator,
+    name: &str,
+    address: &str,
+    directory: &Path,
+    disk: &Path,
+) -> anyhow::Result<Vec<String>> {
     let octets: Vec<u8> =
         address.split('.').map(str::parse).collect::<Result<_, _>>().context("an IPv4 address")?;
     let hex: Vec<String> = octets.iter().skip(1).map(|octet| format!("{octet:02x}")).collect();
     let exe = std::env::current_exe()?;
+    let mac: String = format!("52:54:00:{}", hex.join(":"));
+    let mut parameters: Vec<String> = vec![
+        "quiet".to_owned(),
+        "panic=-1".to_owned(),
+        format!("{GUEST_VARIABLE}={name}"),
+        format!("lockstep_address={address}"),
+    ];
+    if emulator == Emulator::Qemu {
+        parameters.push(format!("lockstep_init={}", exe.display()));
+        return qemu::command_line(&parameters, &tap(name), &mac, directory, disk);
+    }
     let directory = directory.display();
-    Ok(vec![
+    let own: Vec<String> = vec![
+        KERNEL.to_owned(),
         format!("mem={MEMORY}"),
         format!("umid={name}"),
         format!("uml_dir={directory}/umid"),
@@ -201,18 +229,15 @@ fn parameters(name: &str, address: &str, directory: &Path, disk: &Path) -> anyho
         // The suffix `c` skips the file lock, because another node may share the disk.
         format!("ubdac={}", disk.display()),
         // Without GRO, large segments from the host are lost and a resync is very slow.
-        format!("vec0:transport=tap,ifname={},depth=128,gro=1,mac=52:54:00:{}", tap(name), hex.join(":")),
+        format!("vec0:transport=tap,ifname={},depth=128,gro=1,mac={mac}", tap(name)),
         "con=null".to_owned(),
         "con0=null,fd:2".to_owned(),
         "ssl=null".to_owned(),
         "ssl0=fd:0,fd:1".to_owned(),
-        "quiet".to_owned(),
-        "panic=-1".to_owned(),
-        format!("{GUEST_VARIABLE}={name}"),
-        format!("lockstep_address={address}"),
         format!("lockstep_mailbox={directory}"),
         format!("lockstep_modules={MODULES}"),
-    ])
+    ];
+    Ok([own, parameters].concat())
 }
 
 /// Reads a User Mode Linux guest's serial line until it closes, and records in `answers` that the guest has

@@ -16,7 +16,7 @@ use crate::container::Container;
 use crate::lockstep;
 use crate::loop_device::LoopDevice;
 use crate::subprocess::Finished;
-use crate::uml::{MAILBOX, Machine, Segment};
+use crate::uml::{Emulator, MAILBOX, Machine, Segment};
 
 /// The time limit for a script, and for anything else that a scenario waits for.
 pub const PATIENCE: Duration = Duration::from_secs(90);
@@ -129,7 +129,14 @@ impl Node {
         let (name, address) = (configuration::name(id), configuration::address(id));
         let (hardware, setup) = match implementation {
             Implementation::Kernel => {
-                let machine = Machine::boot(site.segment, &name, &address, &directory, site.disk)?;
+                let machine = Machine::boot(
+                    Emulator::UserModeLinux,
+                    site.segment,
+                    &name,
+                    &address,
+                    &directory,
+                    site.disk,
+                )?;
                 (Hardware::Machine(machine), KERNEL_SETUP.to_owned())
             }
             Implementation::Lockstep => {

@@ -1,0 +1,71 @@
+//! A guest with Debian's newest kernel, under QEMU's software emulation.
+//!
+//! Unlike User Mode Linux it has ublk, and its system calls are no dearer than its other instructions. The kernel and
+//! QEMU are unpacked below the build directory on first use, so the host's packages stay as they are.
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+
+use crate::subprocess::{self, Finished};
+
+const INSTALL_SCRIPT: &str = include_str!("qemu/install.sh");
+const INSTALL_TIME_MAX: Duration = Duration::from_secs(1200);
+
+const MEMORY: &str = "1G";
+
+fn directory() -> anyhow::Result<PathBuf> {
+    Ok(std::env::current_exe()?.ancestors().nth(2).context("the build directory")?.join("guest"))
+}
+
+/// Downloads the guest unless it is there. Call it before entering a private network.
+pub fn install() -> anyhow::Result<()> {
+    let directory: PathBuf = directory()?;
+    fs::create_dir_all(&directory)?;
+    let lock: File = File::open(&directory)?;
+    lock.lock()?;
+    let stamp: PathBuf = directory.join("installed-by");
+    if fs::read_to_string(&stamp).is_ok_and(|script| script == INSTALL_SCRIPT) {
+        return Ok(());
+    }
+    eprintln!("unpacking QEMU and Debian's kernel in {}", directory.display());
+    let finished: Finished = subprocess::finish(
+        Command::new("sh").args(["-c", INSTALL_SCRIPT]).current_dir(&directory),
+        INSTALL_TIME_MAX,
+    )?;
+    ensure!(finished.status == Some(0), "cannot install the guest:\n{}", finished.stderr);
+    Ok(fs::write(stamp, INSTALL_SCRIPT)?)
+}
+
+/// The command line of a guest whose first serial line is standard input and output.
+pub(crate) fn command_line(
+    parameters: &[String],
+    tap: &str,
+    mac: &str,
+    shared_dir: &Path,
+    disk: &Path,
+) -> anyhow::Result<Vec<String>> {
+    let guest: PathBuf = directory()?;
+    let (guest, shared_dir, disk) = (guest.display(), shared_dir.display(), disk.display());
+    let libraries: String = format!("{guest}/root/usr/lib/x86_64-linux-gnu");
+    let options: String = format!(
+        "{libraries}/ld-linux-x86-64.so.2 --library-path {libraries} {guest}/root/usr/bin/qemu-system-x86_64
+         -L {guest}/root/usr/share/qemu -L {guest}/root/usr/share/seabios
+         -accel tcg -cpu Westmere -m {MEMORY} -nodefaults -no-user-config -display none -no-reboot
+         -serial stdio -chardev file,id=console,path={shared_dir}/console,append=on -serial chardev:console
+         -virtfs local,path=/,mount_tag=root,security_model=none,readonly=on,multidevs=remap
+         -virtfs local,path={shared_dir},mount_tag=mailbox,security_model=none
+         -drive file={disk},format=raw,if=virtio,discard=unmap,file.locking=off
+         -netdev tap,id=net,ifname={tap},script=no,downscript=no -device virtio-net-pci,netdev=net,mac={mac},romfile=
+         -kernel {guest}/vmlinuz -initrd {guest}/initrd -append"
+    );
+    // An emulated processor does not speculate, and page table isolation would flush its TLB in each system call.
+    let parameters: String = format!(
+        "console=ttyS1 mitigations=off lockstep_modules={guest}/root/lib/modules {}",
+        parameters.join(" ")
+    );
+    Ok(options.split_whitespace().map(str::to_owned).chain([parameters]).collect())
+}

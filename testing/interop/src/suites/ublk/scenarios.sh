@@ -1,0 +1,180 @@
+# The steps of the suite `ublk` on Lockstep's node. A scenario begins and ends with r0 as Primary.
+set -eux
+export PATH=/run/ours:$PATH LOCKSTEP_DRBD_FRONTEND=ublk
+LOG=/var/log/lockstep/drbd.log
+trap '[ $? = 0 ] || { tail -n 15 $LOG; dmesg | tail -n 10; }' EXIT
+
+# `set -e` ignores the status of a command after `!`.
+fails() { if "$@"; then exit 1; fi; }
+
+await() (
+    set +x
+    for _ in $(seq 200); do
+        if eval "$1"; then exit 0; fi
+        sleep 0.3
+    done
+    exit 1
+)
+
+kernel_name() { basename "$(readlink "/sys/dev/block/$(stat -c %Hr:%Lr /dev/drbd0)")"; }
+in_sync() { await '[ "$(drbdsetup dstate 0)" = UpToDate/UpToDate ]'; }
+worker() { pgrep -f '[d]rbd worker'; }
+read_block() { dd if=/dev/drbd0 of=/dev/null bs=4k count=1 iflag=direct status=none; }
+write_block() { dd if=/dev/urandom of=/dev/drbd0 bs=4k count=1 oflag=direct status=none; }
+writes() { awk '{ print $5 }' "/sys/block/$(kernel_name)/stat"; }
+
+verified_load() {
+    fio --name=load --filename=/dev/drbd0 --direct=1 --ioengine=libaio --rw=randwrite --verify=crc32c --verify_fatal=1 \
+        --verify_state_save=0 --output=/tmp/fio "$@"
+}
+
+prepare() {
+    rmmod drbd
+    rm /dev/drbd0
+    modprobe ublk_drv
+}
+
+create() {
+    drbdadm create-md --force r0
+    drbdadm up r0
+    await '[ "$(drbdsetup cstate 0)" = Connected ]'
+    drbdadm new-current-uuid --clear-bitmap r0/0
+    in_sync
+    drbdadm primary r0
+}
+
+rejoin() {
+    drbdadm up r0
+    in_sync
+    drbdadm primary r0
+}
+
+settle() {
+    in_sync
+    sync /dev/drbd0
+    [ "$(echo /sys/block/ublkb*)" = "/sys/block/$(kernel_name)" ]
+    [ "$(ls /sys/class/ublk-char | wc -l)" = 1 ]
+    dmesg | fails grep -E 'BUG|WARNING: CPU|Call Trace'
+}
+
+data() {
+    verified_load --bsrange=512-64k --iodepth=200 --size=16m --fsync=100
+    verified_load --bs=3m --iodepth=16 --size=60m
+    blkdiscard --force --offset 4096 --length 40M /dev/drbd0
+    blkdiscard --force --zeroout --offset 40M --length 9M /dev/drbd0
+    cmp --ignore-initial=4096 --bytes=$((49 * 1048576 - 4096)) /dev/drbd0 /dev/zero
+    fails cmp --silent --bytes=4096 /dev/drbd0 /dev/zero
+    fails cmp --silent --ignore-initial=49M --bytes=512 /dev/drbd0 /dev/zero
+}
+
+roles() {
+    exec 3</dev/drbd0
+    drbdadm secondary r0 2>&1 3<&- | grep 'held open'
+    write_block
+    exec 3<&-
+    echo cached >/dev/drbd0
+    drbdadm secondary r0
+    [ -b /dev/drbd0 ]
+    fails read_block
+    ls /sys/class/ublk-char/ /run/lockstep/drbd | fails grep -E '^(ublk|drbd0|minor-)'
+    drbdadm primary r0
+    [ "$(head -n 1 /dev/drbd0)" = cached ]
+}
+
+worker_restarts() {
+    rm -f /tmp/stop
+    (until [ -e /tmp/stop ]; do
+        verified_load --bsrange=4k-32k --iodepth=32 --size=16m --verify_backlog=200 --randrepeat=0
+    done) &
+    for restart in 'kill -9 $old' 'lockstep drbd upgrade' 'kill -9 $old'; do
+        await "[ \$(writes) -gt $(($(writes) + 50)) ]"
+        old=$(worker)
+        eval "$restart"
+        await '[ "$(worker || echo $old)" != $old ]'
+        in_sync
+    done
+    touch /tmp/stop
+    wait $!
+}
+
+# Without a supervisor nothing is resumed. The next daemon must fail the waiting requests.
+daemon_lost() {
+    kill -9 "$(pgrep -f '[d]rbd daemon')" "$(worker)"
+    await '! worker'
+    read_block &
+    sleep 2
+    rejoin
+    fails wait $!
+
+    # A supervisor that ends without its worker fails them itself.
+    exec 3</dev/drbd0
+    kill -STOP "$(worker)"
+    kill "$(pgrep -f '[d]rbd daemon')"
+    sleep 2
+    kill -9 "$(worker)"
+    await '[ -z "$(ls /sys/class/ublk-char)" ]'
+    fails head -c 1 <&3
+    exec 3<&-
+    rejoin
+}
+
+io_errors() {
+    # Primary with the peer's data alone, then with none.
+    drbdadm detach r0
+    read_block
+    drbdadm disconnect --force r0
+    fails read_block
+    fails write_block
+    drbdadm down r0
+    rejoin
+}
+
+resize() {
+    whole=$(blockdev --getsize64 /dev/drbd0)
+    exec 3</dev/drbd0
+    drbdsetup resize 0 --size=32M
+    await '[ $(blockdev --getsize64 /dev/drbd0) = 33554432 ]'
+    drbdsetup resize 0
+    await '[ $(blockdev --getsize64 /dev/drbd0) = $whole ]'
+    verified_load --bs=64k --offset=60m --size=2m
+}
+
+gfs2() {
+    lockstep mkfs.gfs2 -O -p lock_nolock -J 8 /dev/drbd0
+    lockstep mount.gfs2 /dev/drbd0 /mnt
+    grep -z 'MIRROR=/run/lockstep/drbd/drbd0.nbd' "/proc/$(pgrep -f 'gfs2 --[w]orker')/environ"
+    cp /usr/bin/fio /mnt
+    fails drbdadm secondary r0
+    umount /mnt
+    fsck.gfs2 -n /dev/drbd0
+    mount -i -t gfs2 /dev/drbd0 /mnt
+    cmp /usr/bin/fio /mnt/fio
+    umount /mnt
+}
+
+udev() {
+    udevadm test "/sys/block/$(kernel_name)" 2>&1 | grep 'SYSTEMD_ALIAS=/dev/drbd0 /dev/drbd/by-res/r0'
+}
+
+fallback() {
+    drbdadm secondary r0
+    await 'rmmod ublk_drv'
+    drbdadm primary r0
+    kernel_name | grep ^loop
+    grep 'ublk is not available.*ublk_drv' $LOG
+    write_block
+    drbdadm secondary r0
+    modprobe ublk_drv
+    drbdadm primary r0
+}
+
+start_synced_files() {
+    mkfs.ext4 -q -F /dev/drbd0
+    mount /dev/drbd0 /mnt
+    : >/mailbox/synced
+    for number in $(seq 400); do
+        dd if=/dev/urandom of=/mnt/$number bs=64k count=1 conv=fsync
+        md5sum /mnt/$number >>/mailbox/synced
+    done >/dev/null 2>&1 &
+    await '[ $(wc -l </mailbox/synced) -gt 15 ]'
+}
