@@ -27,7 +27,7 @@ const IDLE_TIME: Duration = Duration::from_secs(10);
 /// Runs the cluster benchmark: the CPU and network use of an idle cluster, and a web site's downtime during
 /// failovers. Panics if the cluster misbehaves.
 pub fn run(effort: Effort) -> anyhow::Result<Report> {
-    let runs = if effort.rounds == 1 { 1 } else { RUNS };
+    let runs = if effort.is_quick() { 1 } else { RUNS };
     let mut figures: Vec<Figure> = IDLE.into_iter().flat_map(idle).collect();
     let site = Site::up("bench", Stack::Ours);
     for fault in FAULTS.iter().filter(|fault| MEASURED.contains(&fault.name)) {

@@ -54,7 +54,7 @@ const RATIOS: &[Ratio] = &[
     Ratio { of: ALONE_NBD, to: "nbdkit, cached", goals: &[] },
     Ratio { of: ALONE, to: "qemu FUSE", goals: &[] },
     Ratio { of: MIRRORED_NBD, to: ALONE_NBD, goals: &[(WRITE_32, 0.7), (BIG_WRITE, 0.85), (BIG_READ, 0.85)] },
-    Ratio { of: MIRRORED, to: ALONE, goals: &[] },
+    Ratio { of: MIRRORED, to: ALONE, goals: &[(WRITE_32, 0.7), (BIG_WRITE, 0.6)] },
     Ratio { of: SLOW_MIRRORED, to: SLOW_ALONE, goals: &[(WRITE_32, 0.7)] },
 ];
 

@@ -12,7 +12,7 @@ mod uml;
 use std::path::Path;
 
 use anyhow::Context;
-use interop::uml::Segment;
+use interop::uml::{Emulator, Segment};
 
 use crate::Effort;
 use crate::figure::{Figure, Goal};
@@ -29,13 +29,13 @@ pub use uml::measure;
 /// program itself.
 const RESIDENT_MIB: f64 = 300.0;
 
-/// The benchmark's workloads are made this many times smaller in User Mode Linux, whose system calls are ten
-/// times slower.
+/// The benchmark's workloads are made this many times smaller in a guest, which is about that much slower.
 const UML_PART: usize = 10;
 
 /// Runs the GFS2 benchmark: measures all workloads on each compared file system, counts FUSE requests, and
 /// compares Lockstep with the kernel's GFS2.
 pub fn run(effort: Effort) -> anyhow::Result<Report> {
+    interop::qemu::install()?;
     // A private namespace, so that all mounts disappear when this process exits.
     let segment = Segment::enter()?;
     let directory = tempfile::Builder::new().prefix("lockstep-bench").tempdir_in("/var/tmp")?;
@@ -76,9 +76,11 @@ pub fn run(effort: Effort) -> anyhow::Result<Report> {
         Err(why) => absent.push(format!("requests: {why:#}")),
     }
     drop(contenders);
-    match uml::race(&segment, effort.rounds, directory.path(), &amount.part(UML_PART)) {
-        Ok(beside_the_kernel) => races.extend(beside_the_kernel),
-        Err(why) => absent.push(format!("beside the kernel's GFS2: {why:#}")),
+    for emulator in [Emulator::UserModeLinux, Emulator::Qemu] {
+        match uml::race(emulator, &segment, effort.rounds, directory.path(), &amount.part(UML_PART)) {
+            Ok(beside_the_kernel) => races.extend(beside_the_kernel),
+            Err(why) => absent.push(format!("beside the kernel's GFS2 in {emulator:?}: {why:#}")),
+        }
     }
     Ok(Report { races, figures, absent, ..Report::new(effort.seconds) })
 }

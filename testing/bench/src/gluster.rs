@@ -98,7 +98,7 @@ pub fn memory(effort: Effort) -> anyhow::Result<Report> {
         "seq 96 | xargs -P 96 -I @ dd if=/dev/zero of=large@ bs=64K count=128 status=none || exit";
     let _segment = enter()?;
     let deployment = Deployment::start(OURS, Layout::Replicated, BRICKS_IN_MEMORY)?;
-    let thousands = if effort.rounds > 1 { 100 } else { 1 };
+    let thousands = if effort.is_quick() { 1 } else { 100 };
     let resident =
         |what| anyhow::Ok(Figure::once(what, deployment.client_mib()?, "MiB", Some(Goal::AtMost(MOUNT_MIB))));
     let mut figures = Vec::new();

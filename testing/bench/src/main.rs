@@ -9,6 +9,7 @@ mod cluster;
 mod comparison;
 mod contender;
 mod drbd;
+mod drbd_costs;
 mod drbd_lab;
 mod figure;
 mod fio;
@@ -31,6 +32,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
+use interop::uml::Emulator;
 
 use crate::report::Report;
 
@@ -45,6 +47,9 @@ struct Cli {
     /// Run one short round, as a smoke test
     #[arg(long, global = true)]
     quick: bool,
+    /// Run this many rounds, instead of three or of one with --quick
+    #[arg(long, value_name = "NUMBER", global = true)]
+    rounds: Option<std::num::NonZeroUsize>,
     /// gluster: limit the client's link to this many megabits per second
     #[arg(long, value_name = "NUMBER", global = true)]
     limit_mbit: Option<u32>,
@@ -59,6 +64,10 @@ enum Benchmark {
     Drbd,
     /// Compare DRBD with the kernel's, in User Mode Linux
     Uml,
+    /// The same in QEMU with a current kernel, also with ublk
+    Qemu,
+    /// Count DRBD's system calls per request, and measure devices of 2 and 16 TB, and 100 resources
+    DrbdCosts,
     /// Compare the GlusterFS client and servers with upstream's, a local disk and FUSE's overhead
     Gluster {
         #[command(flatten)]
@@ -108,6 +117,13 @@ pub struct Effort {
     pub limit_mbit: Option<u32>,
 }
 
+impl Effort {
+    /// Whether the workloads are to be small.
+    pub fn is_quick(self) -> bool {
+        self.seconds == 1
+    }
+}
+
 fn main() -> ExitCode {
     // This program also serves as process 1 of User Mode Linux nodes.
     if let Some(name) = std::env::var_os(interop::uml::GUEST_VARIABLE) {
@@ -115,10 +131,13 @@ fn main() -> ExitCode {
     }
     let cli = Cli::parse();
     let (seconds, rounds) = if cli.quick { (1, 1) } else { (4, 3) };
-    let effort = Effort { seconds, rounds, limit_mbit: cli.limit_mbit };
+    let effort =
+        Effort { seconds, rounds: cli.rounds.map_or(rounds, usize::from), limit_mbit: cli.limit_mbit };
     let (name, run): (&str, &dyn Fn(Effort) -> anyhow::Result<Report>) = match &cli.what {
         Benchmark::Drbd => ("drbd", &drbd::run),
-        Benchmark::Uml => ("uml", &uml::run),
+        Benchmark::Uml => ("uml", &|effort| uml::run(effort, Emulator::UserModeLinux)),
+        Benchmark::Qemu => ("qemu", &|effort| uml::run(effort, Emulator::Qemu)),
+        Benchmark::DrbdCosts => ("drbd-costs", &drbd_costs::run),
         Benchmark::Gluster { selection, two_clients: true, delay_us } => {
             ("gluster", &|effort| gluster::with_two_clients(effort, selection, *delay_us))
         }

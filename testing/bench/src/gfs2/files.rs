@@ -35,8 +35,7 @@ impl Scale {
         tar.arg("-cf").arg(&tree).args(["--exclude=./target", "--exclude=./.git", "-C"]);
         output(tar.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/../..")).arg("."))?;
         let tree_files = output(Command::new("tar").arg("-tf").arg(&tree))?.lines().count();
-        let is_quick = effort.rounds == 1;
-        let (directories, large_mib) = if is_quick { (2, 64) } else { (100, 4096) };
+        let (directories, large_mib) = if effort.is_quick() { (2, 64) } else { (100, 4096) };
         eprintln!(
             "{} small files of {FILE_BYTES} bytes, a large one of {large_mib} MiB, a source tree of {tree_files}",
             directories * FILES_PER_DIRECTORY
@@ -88,12 +87,12 @@ const fn step(
 
 const fn large(what: &'static str, is_cold: bool, work: fn(&Path, &Scale) -> anyhow::Result<()>) -> Step {
     let without = &[Kind::Floor, Kind::Fuse2fs];
-    Step { what, unit: RATE, is_cold, work, without, goals: &[(EXT4, 0.8)] }
+    Step { what, unit: RATE, is_cold, work, without, goals: &[(EXT4, 0.9)] }
 }
 
 /// The target ratios to the in-memory FUSE baseline and to fuse2fs, for benchmark workloads that are bound by
 /// round trips to the FUSE daemon.
-const SMALL: &[(&str, f64)] = &[(FLOOR, 0.6), (FUSE2FS, 2.5)];
+const SMALL: &[(&str, f64)] = &[(FLOOR, 0.8), (FUSE2FS, 2.5)];
 
 /// The workloads of the GFS2 benchmark, in running order. Each depends on the files that the previous ones
 /// leave.

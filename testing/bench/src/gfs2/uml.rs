@@ -1,4 +1,4 @@
-//! Compares the kernel's GFS2 with Lockstep's, alternating on one User Mode Linux node and disk.
+//! Compares the kernel's GFS2 with Lockstep's, alternating on one emulated node and disk.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -7,8 +7,9 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use interop::drbd_node::DrbdNode;
 use interop::tutorial::Host;
-use interop::uml::{Node, Segment};
+use interop::uml::{Emulator, Node, Segment};
 
+use super::contender::FLOOR;
 use super::files::{self, STEPS, Scale};
 use crate::race::Race;
 
@@ -18,40 +19,56 @@ const DISK_BYTES: u64 = 2 << 30;
 /// system calls are ten times slower than on the host.
 const TURN_TIME_MAX: Duration = Duration::from_secs(600);
 
-/// The report label of each GFS2 implementation that is benchmarked, and the shell command that mounts it on
-/// `$top`.
-const IMPLEMENTATIONS: [(&str, &str); 2] = [
-    ("ours", "/mailbox/lockstep mount.gfs2 /dev/ubda $top"),
-    ("the kernel's", "mount -i -t gfs2 /dev/ubda $top"),
+const KERNEL: &str = "the kernel's";
+
+/// The report label of each file system that is benchmarked, and the shell command that mounts it on `$top`.
+const IMPLEMENTATIONS: [(&str, &str); 3] = [
+    ("ours", "lockstep mount.gfs2 /dev/ubda $top"),
+    (KERNEL, "mount -i -t gfs2 /dev/ubda $top"),
+    (FLOOR, "bench floor $top >&2 & until mountpoint -q $top; do sleep 0.1; done"),
 ];
 
-/// Benchmarks the kernel's GFS2 and Lockstep's in User Mode Linux for `rounds` rounds, with the workloads
-/// that need no cold cache.
-pub fn race(segment: &Segment, rounds: usize, directory: &Path, amount: &Scale) -> anyhow::Result<Vec<Race>> {
-    let (disk, shelf) = (directory.join("uml.img"), directory.join("uml"));
+/// Benchmarks the kernel's GFS2 and Lockstep's for `rounds` rounds, with the workloads that need no cold cache.
+pub fn race(
+    emulator: Emulator,
+    segment: &Segment,
+    rounds: usize,
+    directory: &Path,
+    amount: &Scale,
+) -> anyhow::Result<Vec<Race>> {
+    let (disk, shelf) = (directory.join("guest.img"), directory.join(format!("{emulator:?}")));
     File::create(&disk)?.set_len(DISK_BYTES)?;
-    let mut node = Node::boot(segment, Host::First, &shelf, &disk)?;
-    // The node cannot see all of the host's paths.
-    fs::copy(interop::program_under_test(), shelf.join("lockstep"))?;
-    fs::copy(std::env::current_exe()?, shelf.join("bench"))?;
+    let mut node = Node::boot_in(emulator, segment, Host::First, &shelf, &disk)?;
+    node.install_lockstep()?;
+    node.install(&std::env::current_exe()?, "bench")?;
     fs::copy(&amount.tree, shelf.join("tree.tar"))?;
-    node.run("modprobe fuse && modprobe gfs2 && mkdir -p /run/top")?;
+    node.run("cp /mailbox/tree.tar /tmp && modprobe gfs2 && mkdir -p /run/top")?;
 
     let makers = IMPLEMENTATIONS.map(|(maker, _)| maker);
-    let mut races = super::warm_races("in User Mode Linux: ", &makers);
+    let place: &str = if emulator == Emulator::Qemu { "in QEMU: " } else { "in User Mode Linux: " };
+    let mut races = super::warm_races(place, &makers);
     for round in 0..rounds {
         for turn in 0..IMPLEMENTATIONS.len() {
             let index = (turn + round) % IMPLEMENTATIONS.len();
             let (maker, mount) = IMPLEMENTATIONS[index];
             let script = format!(
-                "set -e; top=/run/top; mkfs.gfs2 -O -q -p lock_nolock -J 32 /dev/ubda >&2; {mount}\n\
-                 /mailbox/bench files $top /mailbox/tree.tar {} {}; umount $top",
-                amount.directories, amount.large_mib
+                "set -e; PATH=$PATH:/run/ours; top=/run/top\n\
+                 mkfs.gfs2 -O -q -p lock_nolock -J 32 /dev/ubda >&2; {mount}\n\
+                 bench files $top /tmp/tree.tar {} {}; umount $top",
+                amount.directories,
+                // The large file does not fit into the node's memory.
+                if maker == FLOOR { 0 } else { amount.large_mib }
             );
             let finished = node.finish(&script, TURN_TIME_MAX)?;
             ensure!(finished.status == Some(0), "{maker}: {}{}", finished.stdout, finished.stderr);
             super::take_values(&mut races, index, &finished.stdout)?;
         }
+    }
+    for race in &mut races {
+        if race.is_rate {
+            race.entrants.retain(|(name, _)| *name != FLOOR);
+        }
+        race.goals = if race.is_rate { &[(KERNEL, 0.9)] } else { &[(KERNEL, 0.5)] };
     }
     Ok(races)
 }
