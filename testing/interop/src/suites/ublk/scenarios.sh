@@ -107,13 +107,15 @@ daemon_lost() {
     fails wait $!
 
     # A supervisor that ends without its worker fails them itself.
-    exec 3</dev/drbd0
+    exec 3<>/dev/drbd0
     kill -STOP "$(worker)"
     kill "$(pgrep -f '[d]rbd daemon')"
     sleep 2
     kill -9 "$(worker)"
     await '[ -z "$(ls /sys/class/ublk-char)" ]'
-    fails head -c 1 <&3
+    # Linux gives a removed disk the size 0, so a new read finds its end.
+    [ "$(head -c 1 <&3 | wc -c)" = 0 ]
+    fails dd if=/dev/zero bs=4k count=1 >&3
     exec 3<&-
     rejoin
 }
