@@ -150,6 +150,7 @@ pub fn names(section: Section) -> impl Iterator<Item = &'static str> {
 pub const ONLY_IN_9: &[&str] = &[
     "block-size",
     "discard-granularity",
+    "disconnected",
     "drbd8-api-compatibility",
     "load-balance-paths",
     "peer-tiebreaker",

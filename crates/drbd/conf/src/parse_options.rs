@@ -6,7 +6,6 @@ use super::model::{Resource, Setting, Word};
 use super::options::{self, Kind, ONLY_IN_9, OptionDef, Section};
 use super::parse::{Parser, known_text};
 use super::survey::is_valid_elsewhere;
-use super::v9::options::Option9;
 use super::{v9, value};
 
 impl Parser<'_> {
@@ -110,10 +109,21 @@ impl Parser<'_> {
             return self.setting_of(option, token.span);
         }
         if let Some(option) = v9::options::find(word).filter(|option| option.definition.section == section) {
-            return self.setting_of_version_9(option, token.span);
+            self.note_version_9(token.span);
+            let setting: Option<Setting> = self.setting_of(&option.definition, token.span)?;
+            return Ok(setting.and_then(|setting| self.if_supported(setting)));
         }
         if let Some(option) = options::find_negated(section, word) {
             return Ok(Some(Setting { option, value: "no".into(), span: token.span, in_syncer: false }));
+        }
+        if let Some(option) = v9::options::find_negated(section, word) {
+            self.note_version_9(token.span);
+            return Ok(self.if_supported(Setting {
+                option,
+                value: "no".into(),
+                span: token.span,
+                in_syncer: false,
+            }));
         }
         match options::find(section, word) {
             Some(option) => self.setting_of(option, token.span),
@@ -126,19 +136,16 @@ impl Parser<'_> {
         }
     }
 
-    fn setting_of_version_9(
-        &mut self,
-        option: &'static Option9,
-        name: Span,
-    ) -> Result<Option<Setting>, Diagnostic> {
-        self.note_version_9(name);
-        let Some(setting) = self.setting_of(&option.definition, name)? else { return Ok(None) };
-        let Some(missing) = option.missing_for(&setting.value) else { return Ok(Some(setting)) };
+    /// Reports a setting that needs a feature of DRBD 9, and returns any other.
+    fn if_supported(&mut self, setting: Setting) -> Option<Setting> {
+        let missing: Option<&str> =
+            v9::options::find(setting.option.name).and_then(|option| option.missing_for(&setting.value));
+        let Some(missing) = missing else { return Some(setting) };
         if !self.tolerates(setting.span) {
             let message: String = format!("`{} {}` is not supported", setting.option.name, setting.value);
             self.findings.push(Diagnostic::error(message, setting.span, "").help(missing));
         }
-        Ok(None)
+        None
     }
 
     fn setting_of(&mut self, option: &'static OptionDef, name: Span) -> Result<Option<Setting>, Diagnostic> {

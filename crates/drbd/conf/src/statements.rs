@@ -21,7 +21,7 @@ pub const STATEMENTS: &[(&[&str], Support)] = &[
     (&["ignore-on"], NoEffect("drbdadm 8.4 ignores it, too")),
     (&["proxy", "via", "outside-address"], Unsupported(Unsafe, "DRBD Proxy is a separate product")),
     (&["alternate-link-address"], Unsupported(Unsafe, "a connection has one path")),
-    (&["peer-device-options", "disconnected"], ONLY_IN_9),
+    (&["peer-device-options"], ONLY_IN_9),
     (options::ONLY_IN_9, ONLY_IN_9),
 ];
 

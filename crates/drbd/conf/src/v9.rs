@@ -8,5 +8,7 @@ pub mod model;
 pub mod options;
 mod parse;
 mod resolve;
+#[cfg(test)]
+mod tests;
 
 pub use lower::lower;

@@ -5,6 +5,9 @@ use conf::{Diagnostic, Span};
 use crate::model::{Host, HostSelector, MetaDisk, Resource, Volume, Word};
 use crate::parse::Parser;
 
+/// What LINSTOR writes as the `disk` of every volume of a peer.
+const PLACEHOLDER_DISK: &str = "/dev/drbd/this/is/not/used";
+
 impl Parser<'_> {
     /// Completes the DRBD configuration after the last file is parsed. Merges resource-level volume
     /// definitions into each host section, and checks for missing and duplicate statements.
@@ -119,7 +122,9 @@ impl Parser<'_> {
                 if let Some((minor, span)) = volume.minor {
                     note("device-minor", &minor.to_string(), span);
                 }
-                if let Some(disk) = volume.disk.as_ref().filter(|_| !volume.is_diskless()) {
+                if let Some(disk) = volume.disk.as_ref().filter(|_| !volume.is_diskless())
+                    && disk.text != PLACEHOLDER_DISK
+                {
                     note("disk", &disk.text, disk.span);
                 }
                 match &volume.meta_disk {

@@ -4,8 +4,8 @@ use super::model::{Connection, Endpoint, Mesh};
 use super::options::PEER_DEVICE_OPTIONS;
 use super::resolve::host_of;
 use crate::dump::{
-    address_line, escaped, host_title, write_address, write_aligned, write_device, write_meta_disk,
-    write_options, write_settings,
+    address_line, canonical, escaped, host_title, write_address, write_aligned, write_device,
+    write_meta_disk, write_options, write_settings,
 };
 use crate::indented::Indented;
 use crate::model::{Host, HostSelector, Resource, Sections, Setting, Volume};
@@ -15,7 +15,7 @@ const NODE_ID_SEED: u32 = 0x1a65_6f21;
 
 pub(crate) fn write_resource(out: &mut Indented, resource: &Resource, is_stacked: bool) {
     if let Some(template) = &resource.v9.template {
-        out.line(format_args!("template-file {};", escaped(&template.path.to_string_lossy())));
+        out.line(format_args!("template-file {};", escaped(&canonical(&template.path).to_string_lossy())));
     }
     resource.volumes.iter().for_each(|volume| write_volume(out, volume, is_stacked));
     for (host, node_id) in resource.hosts.iter().zip(node_ids(&resource.hosts)) {

@@ -2,7 +2,7 @@
 
 use support::Support;
 
-use crate::options::{Kind, OptionDef, Section};
+use crate::options::{self, Kind, OptionDef, Section};
 use crate::value::Scale;
 
 /// An option of DRBD 9.
@@ -73,6 +73,14 @@ pub const PEER_DEVICE_OPTIONS: [&str; 7] =
 /// Looks up an option of DRBD 9 in any section.
 pub fn find(word: &str) -> Option<&'static Option9> {
     OPTIONS_9.iter().find(|option| option.definition.name == word)
+}
+
+/// Looks up the flag that `no-NAME` turns off. DRBD 9 allows this form for every flag.
+pub(crate) fn find_negated(section: Section, word: &str) -> Option<&'static OptionDef> {
+    let name: &str = word.strip_prefix("no-")?;
+    options::find(section, name)
+        .or_else(|| Some(&find(name)?.definition))
+        .filter(|option| option.section == section && matches!(option.kind, Kind::Flag { .. }))
 }
 
 impl Option9 {

@@ -71,9 +71,22 @@ fn excess(resource: &Resource) -> Option<(Span, &'static str)> {
     resource.v9.connections.first()?.paths.get(1).map(|path| (path.span, "more than one path"))
 }
 
+/// Compares host names as drbdadm 9 does: in any case, and without the domain unless both have one.
+fn is_same_host(one: &str, other: &str) -> bool {
+    match (one.split_once('.'), other.split_once('.')) {
+        (Some((short, _)), None) => short.eq_ignore_ascii_case(other),
+        (None, Some((short, _))) => short.eq_ignore_ascii_case(one),
+        _ => one.eq_ignore_ascii_case(other),
+    }
+}
+
+/// The host section with exactly this name, or else the only one with another spelling of it.
 fn host_named(hosts: &[Host], name: &Word) -> Result<usize, Diagnostic> {
     let is_named = |host: &Host| host.names.iter().any(|own| own.text == name.text);
-    hosts.iter().position(is_named).ok_or_else(|| {
+    let is_similar = |host: &Host| host.names.iter().any(|own| is_same_host(&own.text, &name.text));
+    let similar: Option<usize> =
+        hosts.iter().position(is_similar).filter(|first| !hosts[first + 1..].iter().any(is_similar));
+    hosts.iter().position(is_named).or(similar).ok_or_else(|| {
         let known: Vec<String> = hosts.iter().map(Host::names_text).collect();
         Diagnostic::error(format!("there is no host section for `{}`", name.text), name.span, "")
             .help(format!("the hosts are {}", known.join(", ")))
