@@ -8,6 +8,7 @@ use gfs2_format::Geometry;
 use rustix::io::Errno;
 use threads::{Condvar, Mutex, MutexGuard};
 
+use crate::background::Pools;
 use crate::error::Error;
 use crate::glock::cluster::Cluster;
 use crate::inode::io_lock::InodeIoLocks;
@@ -41,6 +42,7 @@ pub struct FileSystem {
     pub(crate) replayed: ReplayedJournals,
     pub(crate) unlinked: UnlinkedInodes,
     pub(crate) departure: Departure,
+    pub(crate) pools: Pools,
     core: Mutex<Core>,
     /// Used with the `core` mutex.
     gate_changed: Condvar,
@@ -64,6 +66,7 @@ impl FileSystem {
             replayed: ReplayedJournals::default(),
             unlinked: UnlinkedInodes::default(),
             departure: Departure::default(),
+            pools: Pools::default(),
             gate_changed: Condvar::new(),
             withdrawn: OnceLock::new(),
         }
@@ -136,23 +139,6 @@ impl FileSystem {
         } else {
             format!("the cluster's lock manager failed: {errno}")
         })
-    }
-
-    /// Runs `work` in a new thread, and withdraws if it fails or cannot start.
-    pub(crate) fn spawn(
-        self: &Arc<Self>,
-        name: &str,
-        work: impl FnOnce(&Arc<Self>) -> Result<(), Error> + Send + 'static,
-    ) {
-        let fs: Arc<Self> = Arc::clone(self);
-        let started: std::io::Result<()> = threads::spawn_named(name, move || {
-            if let Err(why) = work(&fs) {
-                fs.withdraw(why.to_string());
-            }
-        });
-        if let Err(why) = started {
-            self.withdraw(format!("cannot start a thread: {why}"));
-        }
     }
 }
 

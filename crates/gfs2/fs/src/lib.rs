@@ -25,6 +25,7 @@
 #![forbid(unsafe_code)]
 
 pub mod admin;
+mod background;
 mod clock;
 mod error;
 mod file_system;

@@ -4,7 +4,7 @@ use std::sync::{Arc, LazyLock};
 
 use fuse::{Device, Notifier};
 use gfs2_fs::{CacheInvalidator, PAGES_THREAD};
-use os::thread_pool::ThreadPool;
+use threads::ThreadPool;
 
 use crate::attributes::node_id;
 use crate::dentry_names::{Dentry, DentryNames};

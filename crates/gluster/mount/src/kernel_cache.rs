@@ -5,7 +5,6 @@
 //! holder waits, through a brick, for this very lease; and a stopped daemon sends no notifications.
 
 mod page_sources;
-mod thread_pool;
 
 use std::cell::Cell;
 use std::collections::{HashSet, VecDeque};
@@ -22,12 +21,12 @@ use gluster_client::LogicalTime;
 use gluster_format::Gfid;
 use gluster_format::lease::KERNEL_CACHE_MAX;
 use rustc_hash::FxHashSet;
+use threads::ThreadPool;
 
 use crate::connections::{BrickConnections, uptime};
 use crate::nodes::Nodes;
 use crate::sync::locked;
 use page_sources::PageSources;
-use thread_pool::ThreadPool;
 
 /// How long to wait between a reply and its invalidation. A reply takes effect only when the requesting
 /// process runs again, which cannot be observed; an earlier notification would be lost.
@@ -91,8 +90,8 @@ struct Invalidation {
 pub struct KernelCache {
     notifier: Notifier<Arc<Device>>,
     /// The threads that send notifications, and those that wait for them.
-    notifiers: Arc<ThreadPool>,
-    waiters: Arc<ThreadPool>,
+    notifiers: ThreadPool,
+    waiters: ThreadPool,
     can_expire: bool,
     nodes: Arc<Nodes>,
     /// The attributes and dentries that the kernel was allowed to cache in about the last second, oldest
@@ -101,14 +100,23 @@ pub struct KernelCache {
     page_sources: Mutex<PageSources>,
 }
 
+/// If no thread can be started, the job is dropped. A recalled lease is then never returned, and the brick closes
+/// the connection.
+fn run_in(pool: &ThreadPool, job: impl FnOnce() + Send + 'static) {
+    if let Err(why) = pool.run(job) {
+        tracing::error!(%why, "cannot start a thread to invalidate the kernel's cache");
+    }
+}
+
 impl KernelCache {
     pub fn new(server: &Server, nodes: Arc<Nodes>) -> Self {
         let can_expire = server.negotiated().flags.contains(InitFlags::HAS_EXPIRE_ONLY);
         let device = server.descriptors().next().expect("a session has a descriptor").as_raw_fd() as u32;
         Self {
             notifier: server.notifier(),
-            notifiers: ThreadPool::new("notify", move || close_descriptors_except(device)),
-            waiters: ThreadPool::new("recall", || {}),
+            notifiers: ThreadPool::new("notify", usize::MAX)
+                .on_start(move || close_descriptors_except(device)),
+            waiters: ThreadPool::new("recall", usize::MAX),
             can_expire,
             nodes,
             cached: Mutex::default(),
@@ -199,7 +207,7 @@ impl KernelCache {
         let (kernel, (dropped, completion)) = (Arc::clone(self), oneshot::channel());
         // A second thread waits for the result, because a notifying thread has no descriptor with which to
         // wake the reactor.
-        self.waiters.run(move || {
+        run_in(&self.waiters, move || {
             let (done, wait) = channel();
             kernel.spawn_notifier(move |kernel| {
                 // The kernel ignores the size in a reply that a notification has overtaken.
@@ -244,7 +252,7 @@ impl KernelCache {
     /// Runs `work`, which sends FUSE notifications and may use no other descriptor, in the background.
     fn spawn_notifier(self: &Arc<Self>, work: impl FnOnce(&Self) + Send + 'static) {
         let kernel: Arc<Self> = Arc::clone(self);
-        self.notifiers.run(move || work(&kernel));
+        run_in(&self.notifiers, move || work(&kernel));
     }
 
     /// Expires a dentry. Returns false on kernels before 6.2, whose only way to drop a dentry unmounts what
@@ -281,7 +289,7 @@ impl KernelCache {
             return then(&inodes);
         }
         let (kernel, work): (Arc<Self>, Arc<Invalidation>) = (Arc::clone(self), Arc::new(work));
-        self.waiters.run(move || {
+        run_in(&self.waiters, move || {
             if kernel.complete(Arc::clone(&work)) || inodes.len() < 2 {
                 return then(&inodes);
             }

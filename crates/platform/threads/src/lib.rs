@@ -8,6 +8,7 @@ mod clock;
 mod condvar;
 mod local;
 mod mutex;
+mod pool;
 pub mod simulation;
 
 use std::io;
@@ -17,6 +18,7 @@ pub use clock::{Instant, boottime_ns, system_time};
 pub use condvar::{Condvar, WaitTimeoutResult};
 pub use local::LocalKey;
 pub use mutex::{Mutex, MutexGuard};
+pub use pool::ThreadPool;
 
 use simulation::{state, task};
 
@@ -34,11 +36,19 @@ pub fn spawn(work: impl FnOnce() + Send + 'static) {
 /// # Errors
 /// If the system cannot create a thread.
 pub fn spawn_named(name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<()> {
+    spawn_with(std::thread::Builder::new(), name, work)
+}
+
+fn spawn_with(
+    thread: std::thread::Builder,
+    name: &str,
+    work: impl FnOnce() + Send + 'static,
+) -> io::Result<()> {
     if state::is_simulated() {
         simulation::spawn(name, work);
         return Ok(());
     }
-    std::thread::Builder::new().name(name.to_owned()).spawn(work).map(drop)
+    thread.name(name.to_owned()).spawn(work).map(drop)
 }
 
 /// Blocks the calling thread for at least `duration`.

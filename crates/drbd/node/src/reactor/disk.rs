@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::sync::Arc;
 
-use os::thread_pool::ThreadPool;
+use threads::ThreadPool;
 
 use crate::zeroing::Zeroing;
 

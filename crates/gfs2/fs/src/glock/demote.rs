@@ -6,7 +6,6 @@ use cluster_api::dlm::Lvb;
 use gfs2_format::quota::QuotaId;
 use threads::{Instant, MutexGuard};
 
-use super::cluster::PAGES_THREAD;
 use super::name::{LockKind, LockMode, LockName};
 use super::table::demote::{DemotePlan, Demotion};
 use crate::error::Error;
@@ -21,7 +20,7 @@ impl FileSystem {
         self.spawn("gfs2-bast", move |fs| {
             while let Some((name, mode)) = for_basts.next_bast() {
                 if name == LockName::LIVE {
-                    fs.spawn("gfs2-recovery", Self::recover_withdrawn_node);
+                    fs.queue_work(Self::recover_withdrawn_node);
                 } else {
                     fs.request_demote(name, mode);
                 }
@@ -87,7 +86,7 @@ impl FileSystem {
         if let Some(id) = quota_to_sync {
             // Another node has synced its usage of a limited quota, so this node does too. The periodic sync
             // repeats one that fails.
-            self.spawn("gfs2-quota", move |fs| fs.sync_quotas_of(&[id]).or(Ok(())));
+            self.queue_work(move |fs| fs.sync_quotas_of(&[id]).or(Ok(())));
         }
         Ok(())
     }
@@ -103,13 +102,13 @@ impl FileSystem {
             // Use separate threads: writeback and freezing may need glocks that other nodes release only if this
             // worker keeps demoting.
             for name in plan.page_invalidations {
-                self.spawn(PAGES_THREAD, move |fs| {
+                self.queue_page_work(move |fs| {
                     fs.invalidate_page_cache(name);
                     Ok(())
                 });
             }
             if plan.must_freeze {
-                self.spawn("gfs2-freeze", |fs| fs.follow_remote_freeze());
+                self.queue_work(|fs| fs.follow_remote_freeze());
             }
             if !plan.demotions.is_empty() {
                 return Ok(Some(plan.demotions));

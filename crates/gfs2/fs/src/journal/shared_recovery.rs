@@ -100,7 +100,7 @@ impl FileSystem {
             threads::sleep(CONTROL_POLL_INTERVAL);
         }
         if has_departures {
-            self.spawn("gfs2-recovery", Self::recover_in_background);
+            self.queue_work(Self::recover_in_background);
         }
         Ok(())
     }

@@ -112,7 +112,7 @@ impl FileSystem {
         };
         let is_done: Arc<(Mutex<bool>, Condvar)> = Arc::default();
         let for_thread: Arc<(Mutex<bool>, Condvar)> = Arc::clone(&is_done);
-        fs.spawn("gfs2-quota", move |fs| {
+        fs.queue_work(move |fs| {
             // The periodic sync repeats one that fails.
             let _ = sync(fs);
             *for_thread.0.lock().unwrap_or_else(PoisonError::into_inner) = true;

@@ -117,10 +117,10 @@ impl FileSystem {
         dlm.wait_for_recovery()?;
         self.check_size()?;
         if must_follow {
-            self.spawn("gfs2-freeze", |fs| fs.follow_remote_freeze());
+            self.queue_work(|fs| fs.follow_remote_freeze());
         }
         if dlm.has_kernel_peers() {
-            self.spawn("gfs2-recovery", Self::recover_in_background);
+            self.queue_work(Self::recover_in_background);
         }
         referenced.into_iter().for_each(|ino| self.unlinked.verify_later(ino));
         Ok(completed)
