@@ -5,6 +5,7 @@
 //! back as write requests, and reads in progress must finish. So pages are invalidated before the glock is
 //! closed to new holders.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use threads::{Instant, MutexGuard};
@@ -14,7 +15,7 @@ use super::name::{LockMode, LockName};
 use super::table::GlockTable;
 use crate::error::Error;
 use crate::file_system::FileSystem;
-use crate::inode::io_lock::IoGuard;
+use crate::inode::io_lock::{IoGuard, WHOLE_FILE};
 use crate::transaction::state::Core;
 
 /// How long a read waits to let a repeated invalidation finish. It must be bounded, because the invalidation
@@ -42,7 +43,8 @@ impl FileSystem {
             let mode: LockMode = if glocks.is_mapped(ino) { LockMode::Exclusive } else { LockMode::Shared };
             (!glocks.is_page_read_paused(ino, Instant::now())).then_some(mode)
         };
-        let _guard = self.lock_for_pages(ino, mode, |glocks| glocks.note_page_read(name))?;
+        let blocks: Range<u64> = self.blocks_of(offset, into.len());
+        let _guard = self.lock_for_pages(ino, &blocks, mode, |glocks| glocks.note_page_read(name))?;
         self.read_locked(ino, offset, into)
     }
 
@@ -51,6 +53,7 @@ impl FileSystem {
     fn lock_for_pages(
         &self,
         ino: u64,
+        blocks: &Range<u64>,
         mode: impl Fn(&GlockTable) -> Option<LockMode>,
         transition: impl FnMut(&mut GlockTable),
     ) -> Result<(IoGuard<'_>, GlockHolders<'_>), Error> {
@@ -66,7 +69,8 @@ impl FileSystem {
             // that still asks for an exclusive one would wait for its own invalidation.
             let is_mapped: bool = core.glocks.as_mut().is_some_and(|glocks| glocks.keep_mapped(ino));
             drop(core);
-            let locked: Result<(IoGuard<'_>, GlockHolders<'_>), Error> = self.lock_inode(ino, held);
+            let locked: Result<(IoGuard<'_>, GlockHolders<'_>), Error> =
+                self.lock_inode(ino, blocks.clone(), held);
             if is_mapped {
                 self.remove_mapping(ino);
             }
@@ -124,7 +128,7 @@ impl FileSystem {
                     && glocks.has_cached_pages(LockName::inode(ino));
                 (!is_paused).then_some(LockMode::Exclusive)
             };
-            self.lock_for_pages(ino, mode, |glocks| glocks.add_mapping(ino))?;
+            self.lock_for_pages(ino, &WHOLE_FILE, mode, |glocks| glocks.add_mapping(ino))?;
         }
         Ok(())
     }

@@ -1,73 +1,82 @@
-//! Node-local reader-writer locks for file data I/O. Metadata needs none, because operations change it one at
+//! Node-local locks on block ranges of files. Metadata needs none, because operations change it one at
 //! a time in memory. File data is read and written on disk while other operations run.
 
+use std::ops::Range;
 use std::sync::PoisonError;
 
-use rustc_hash::FxHashMap;
-use threads::{Condvar, Mutex};
+use threads::{Condvar, Mutex, MutexGuard};
 
 use crate::glock::name::LockMode;
 
-#[derive(Clone, Copy, Debug, Default)]
-struct LockState {
-    /// Number of threads that hold the inode's I/O lock shared, or the constant `EXCLUSIVE` if one holds it
-    /// exclusively.
-    holders: u32,
-    /// Number of threads waiting for exclusive access. New readers wait behind them.
-    waiting_writers: u32,
+pub(crate) const WHOLE_FILE: Range<u64> = 0..u64::MAX;
+
+#[derive(Clone, Debug)]
+struct Request {
+    ticket: u64,
+    ino: u64,
+    blocks: Range<u64>,
+    mode: LockMode,
 }
 
-const EXCLUSIVE: u32 = u32::MAX;
+impl Request {
+    fn waits_for(&self, other: &Self) -> bool {
+        other.ticket < self.ticket
+            && other.ino == self.ino
+            && other.mode.max(self.mode) == LockMode::Exclusive
+            && other.blocks.start < self.blocks.end
+            && self.blocks.start < other.blocks.end
+    }
+}
 
-/// The I/O locks of all inodes. Only locks that are held or awaited have an entry.
+/// The locks that are held or awaited. There are about as many as busy threads.
+#[derive(Debug, Default)]
+struct Queue {
+    requests: Vec<Request>,
+    last_ticket: u64,
+}
+
+/// The I/O locks of all inodes. Conflicting requests are granted in the order of their arrival.
 #[derive(Debug, Default)]
 pub(crate) struct InodeIoLocks {
-    states: Mutex<FxHashMap<u64, LockState>>,
+    queue: Mutex<Queue>,
     released: Condvar,
 }
 
-/// Releases an inode's I/O lock when dropped.
+/// Releases an I/O lock when dropped.
 #[derive(Debug)]
 pub(crate) struct IoGuard<'a> {
     locks: &'a InodeIoLocks,
-    ino: u64,
+    ticket: u64,
 }
 
 impl InodeIoLocks {
-    /// Blocks until the I/O lock of inode `ino` is available in `mode`, and takes it.
-    pub fn lock(&self, ino: u64, mode: LockMode) -> IoGuard<'_> {
-        let mut states = self.states.lock().unwrap_or_else(PoisonError::into_inner);
-        if mode == LockMode::Exclusive {
-            states.entry(ino).or_default().waiting_writers += 1;
-        }
-        loop {
-            let state = states.entry(ino).or_default();
-            match mode {
-                LockMode::Shared if state.holders != EXCLUSIVE && state.waiting_writers == 0 => {
-                    state.holders += 1;
-                    break;
-                }
-                LockMode::Exclusive if state.holders == 0 => {
-                    (state.holders, state.waiting_writers) = (EXCLUSIVE, state.waiting_writers - 1);
-                    break;
-                }
-                _ => states = self.released.wait(states).unwrap_or_else(PoisonError::into_inner),
-            }
-        }
-        IoGuard { locks: self, ino }
+    /// Blocks until the logical `blocks` of inode `ino` are available in `mode`, and locks them.
+    pub fn lock(&self, ino: u64, blocks: Range<u64>, mode: LockMode) -> IoGuard<'_> {
+        let mut queue: MutexGuard<'_, Queue> = self.queue();
+        queue.last_ticket += 1;
+        let request: Request = Request { ticket: queue.last_ticket, ino, blocks, mode };
+        queue.requests.push(request.clone());
+        drop(
+            self.released
+                .wait_while(queue, |queue| queue.requests.iter().any(|other| request.waits_for(other))),
+        );
+        IoGuard { locks: self, ticket: request.ticket }
+    }
+
+    fn queue(&self) -> MutexGuard<'_, Queue> {
+        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Drop for IoGuard<'_> {
     fn drop(&mut self) {
-        let mut states = self.locks.states.lock().unwrap_or_else(PoisonError::into_inner);
-        let Some(state) = states.get_mut(&self.ino) else { return };
-        state.holders = if state.holders == EXCLUSIVE { 0 } else { state.holders - 1 };
-        if state.holders == 0 {
-            if state.waiting_writers == 0 {
-                states.remove(&self.ino);
-            }
-            drop(states);
+        let mut queue: MutexGuard<'_, Queue> = self.locks.queue();
+        let own: Option<Request> =
+            queue.requests.extract_if(.., |request| request.ticket == self.ticket).next();
+        let has_waiters: bool =
+            own.is_some_and(|own| queue.requests.iter().any(|other| other.waits_for(&own)));
+        drop(queue);
+        if has_waiters {
             self.locks.released.notify_all();
         }
     }
@@ -89,8 +98,11 @@ mod tests {
                 scope.spawn(move || {
                     for step in 0..500 {
                         let is_exclusive = (thread + step) % 3 == 0;
-                        let _guard =
-                            locks.lock(7, if is_exclusive { LockMode::Exclusive } else { LockMode::Shared });
+                        let _guard = locks.lock(
+                            7,
+                            thread..4 + step,
+                            if is_exclusive { LockMode::Exclusive } else { LockMode::Shared },
+                        );
                         let before = inside.fetch_add(if is_exclusive { 100 } else { 1 }, Ordering::SeqCst);
                         assert!(if is_exclusive { before == 0 } else { before < 100 });
                         inside.fetch_sub(if is_exclusive { 100 } else { 1 }, Ordering::SeqCst);
@@ -98,6 +110,6 @@ mod tests {
                 });
             }
         });
-        assert!(locks.states.lock().unwrap().is_empty());
+        assert!(locks.queue().requests.is_empty());
     }
 }

@@ -7,51 +7,18 @@ use rustix::io::Errno;
 
 use crate::error::Error;
 use crate::file_system::FileSystem;
-use crate::glock::holder::GlockHolders;
 use crate::glock::iopen::IopenBusy;
 use crate::glock::name::LockMode;
 use crate::handover::{HandoverKey, HandoverStore};
 use crate::inode::attributes::Attributes;
 use crate::inode::file::{ReadSegment, SIZE_MAX, Seek};
-use crate::inode::io_lock::IoGuard;
-use crate::mount::quiesce::Writer;
-use crate::transaction::gate::WriteGate;
+use crate::inode::io_lock::WHOLE_FILE;
 
 /// Maximum number of pointer blocks that one transaction processes when freeing a file. Halved until it fits
 /// the journal.
 const FREE_STEPS_MAX: u32 = 64;
 
 impl FileSystem {
-    /// Locks an inode's data against other nodes (glock) and other threads (I/O lock) until the guards are
-    /// dropped.
-    pub(crate) fn lock_inode(
-        &self,
-        ino: u64,
-        mode: LockMode,
-    ) -> Result<(IoGuard<'_>, GlockHolders<'_>), Error> {
-        // Take the glock first: while it is awaited, other local threads may need the I/O lock to make
-        // progress.
-        let holders = self.acquire_inode_glock(ino, mode)?;
-        Ok((self.io_locks.lock(ino, mode), holders))
-    }
-
-    /// Locks an inode's data exclusively. On a shared mount, first waits for a freeze to end and then delays the
-    /// next one, so that a frozen node holds no glock that readers on other nodes need.
-    pub(crate) fn lock_inode_for_write(
-        &self,
-        ino: u64,
-    ) -> Result<(IoGuard<'_>, Writer<'_>, GlockHolders<'_>), Error> {
-        loop {
-            // Count the writer only afterwards: a frozen node cannot release the glock of a file with dirty pages.
-            let holders: GlockHolders<'_> = self.acquire_inode_glock(ino, LockMode::Exclusive)?;
-            if let Some(writer) = self.try_begin_write()? {
-                return Ok((self.io_locks.lock(ino, LockMode::Exclusive), writer, holders));
-            }
-            drop(holders);
-            self.wait_for_gate(WriteGate::admits_writers)?;
-        }
-    }
-
     /// Sets the chattr(1) flags selected by `mask` to their values in `wanted`.
     ///
     /// # Errors
@@ -78,7 +45,7 @@ impl FileSystem {
     /// # Errors
     /// EISDIR, EIO.
     pub fn read(&self, ino: u64, offset: u64, into: &mut [u8]) -> Result<usize, Error> {
-        let _guard = self.lock_inode(ino, LockMode::Shared)?;
+        let _guard = self.lock_inode(ino, self.blocks_of(offset, into.len()), LockMode::Shared)?;
         self.read_locked(ino, offset, into)
     }
 
@@ -109,7 +76,7 @@ impl FileSystem {
         if payload.is_empty() {
             return Ok(());
         }
-        let _guard = self.lock_inode_for_write(ino)?;
+        let _guard = self.lock_blocks_for_write(ino, &self.blocks_of(offset, payload.len()))?;
         self.write_locked(ino, offset, payload)
     }
 
@@ -255,7 +222,7 @@ impl FileSystem {
     /// # Errors
     /// ENXIO if `offset` is at or beyond the end of the file, or no data follows.
     pub fn seek(&self, ino: u64, offset: u64, wanted: Seek) -> Result<u64, Error> {
-        let _guard = self.lock_inode(ino, LockMode::Shared)?;
+        let _guard = self.lock_inode(ino, WHOLE_FILE, LockMode::Shared)?;
         self.run(|tx| tx.seek(ino, offset, wanted))
     }
 

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use fuse::abi::{FOPEN_DIRECT_IO, FOPEN_KEEP_CACHE, FallocateIn, LseekIn, OpenOut, WriteIn};
+use fuse::abi::{
+    FOPEN_DIRECT_IO, FOPEN_KEEP_CACHE, FOPEN_PARALLEL_DIRECT_WRITES, FallocateIn, LseekIn, OpenOut, WriteIn,
+};
 use fuse::{Answer, Call, Errno, MountFlags, Operation};
 use gfs2_fs::{Error, Flags, HandoverKey, HandoverStore, ReplyGuard, Seek, for_request};
 
@@ -53,7 +55,8 @@ impl Handler {
         }
         // Writes bypass the page cache, because the kernel's idea of the size and contents may be stale.
         let is_read = access == libc::O_RDONLY as u32;
-        let open_flags = if is_read { FOPEN_KEEP_CACHE } else { FOPEN_DIRECT_IO };
+        let parallel: u32 = if flags & libc::O_DIRECT as u32 == 0 { 0 } else { FOPEN_PARALLEL_DIRECT_WRITES };
+        let open_flags: u32 = if is_read { FOPEN_KEEP_CACHE } else { FOPEN_DIRECT_IO | parallel };
         Ok(OpenOut { open_flags, fh: open_file, ..OpenOut::default() })
     }
 
