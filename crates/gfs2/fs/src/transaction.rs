@@ -130,7 +130,7 @@ impl Transaction<'_> {
     /// Aborts the current file system operation unless this node holds the glock of every modified block
     /// exclusively.
     fn require_glocks_for_changes(&mut self) -> Attempt<()> {
-        let Some(glocks) = &self.core.glocks else { return Ok(()) };
+        let (Some(glocks), Some(log)) = (&mut self.core.glocks, &self.core.log) else { return Ok(()) };
         let mut missing = Vec::new();
         for undo in &self.undo {
             let Undo::Block(addr, before) = undo else { continue };
@@ -138,7 +138,9 @@ impl Transaction<'_> {
             let glock = now.or(before.as_ref().and_then(|buffer| buffer.glock));
             // A block that is freed without having been used has none. Its inode is modified too.
             let Some(glock) = glock else { continue };
-            if !glocks.is_usable(glock, LockMode::Exclusive) {
+            if glocks.is_usable(glock, LockMode::Exclusive) {
+                glocks.note_change(glock, log.generation());
+            } else {
                 missing.push((glock, LockMode::Exclusive));
             }
         }

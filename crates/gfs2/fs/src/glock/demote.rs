@@ -54,17 +54,24 @@ impl FileSystem {
     /// Demotes the requested glocks as soon as they have no local holders.
     fn demote_loop(self: &Arc<Self>, dlm: &LockDlm) -> Result<(), Error> {
         while let Some(demotions) = self.next_demotable(dlm)? {
-            let covers_changes = |Demotion { name, mode, .. }: &Demotion| {
-                *mode == Some(LockMode::Exclusive) && name.kind != LockKind::NonDisk
-            };
-            if demotions.iter().any(covers_changes) {
-                // After this, no replay of this journal can overwrite the next holder's changes.
-                self.flush_and_checkpoint()?;
-            }
+            self.write_back_changes(&demotions)?;
             demotions.into_iter().try_for_each(|demotion| self.demote(dlm, demotion))?;
             self.cluster.notify();
         }
         Ok(())
+    }
+
+    /// After this, no replay of this journal can overwrite the next holder's changes.
+    fn write_back_changes(&self, demotions: &[Demotion]) -> Result<(), Error> {
+        // A quota glock's value block reveals a record that lies under the glock of the `quota` file.
+        if demotions
+            .iter()
+            .any(|one| one.name.kind == LockKind::Quota && one.mode == Some(LockMode::Exclusive))
+        {
+            return self.flush_and_checkpoint();
+        }
+        let Some(changed_in) = demotions.iter().filter_map(|one| one.changed_in).max() else { return Ok(()) };
+        self.checkpoint_glocks(&demotions.iter().map(|one| one.name).collect(), changed_in)
     }
 
     fn demote(self: &Arc<Self>, dlm: &LockDlm, demotion: Demotion) -> Result<(), Error> {

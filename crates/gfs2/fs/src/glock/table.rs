@@ -68,6 +68,8 @@ struct Glock {
     /// Whether the kernel has cached pages of the inode.
     page_cache: PageCacheState,
     tenure: Tenure,
+    /// The number of the latest transaction that has changed a block under this exclusive glock.
+    changed_in: Option<u64>,
 }
 
 impl Glock {
@@ -136,6 +138,13 @@ impl GlockTable {
             }
         }
         Ok(())
+    }
+
+    /// Records that transaction number `generation` changes a block under the glock.
+    pub fn note_change(&mut self, name: LockName, generation: u64) {
+        if let Some(glock) = self.glocks.get_mut(&name) {
+            glock.changed_in = Some(generation);
+        }
     }
 
     /// Drops `holders` references to a glock. Returns whether waiting threads must be woken.

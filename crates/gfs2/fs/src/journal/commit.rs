@@ -16,6 +16,7 @@ use std::io;
 use block::Buffer;
 use gfs2_format::BlockSize;
 use gfs2_format::log::{FLUSH_NORMAL, UNMOUNT};
+use rustc_hash::FxHashSet;
 use rustix::io::Errno;
 use threads::MutexGuard;
 
@@ -24,6 +25,8 @@ use super::writer::FlushGuard;
 use crate::clock::now;
 use crate::error::Error;
 use crate::file_system::{FileSystem, WITHDRAW_POLL_INTERVAL};
+use crate::glock::name::LockName;
+use crate::transaction::cache::Block;
 use crate::transaction::state::Core;
 
 /// Maximum number of contiguous blocks in one checkpoint write.
@@ -79,12 +82,16 @@ impl FileSystem {
     /// Commits the running transaction, or writes only a log header if it is empty.
     fn write_transaction(&self, guard: &mut FlushGuard<'_>, flags: u32) -> Result<(), Error> {
         let Some(batch) = self.core()?.begin_commit() else { return Ok(()) };
+        self.commit_batch(guard, &batch, flags)
+    }
+
+    fn commit_batch(&self, guard: &mut FlushGuard<'_>, batch: &Batch, flags: u32) -> Result<(), Error> {
         self.journal_writer.wait_for_data_writes(batch.generation);
         self.check_not_withdrawn()?;
-        self.write_batch(&batch, flags)
+        self.write_batch(batch, flags)
             .map_err(|why| self.withdraw(format!("cannot write the journal: {why}")))?;
-        self.discard_freed(&batch)?;
-        self.core()?.end_commit(&batch, flags & UNMOUNT != 0);
+        self.discard_freed(batch)?;
+        self.core()?.end_commit(batch, flags & UNMOUNT != 0);
         guard.mark_durable(batch.generation);
         Ok(())
     }
@@ -122,8 +129,43 @@ impl FileSystem {
             Some(log) => log.begin_checkpoint(),
             None => return Ok(()),
         };
+        self.write_blocks(&blocks)?;
+        self.core()?.end_checkpoint(end);
+        Ok(())
+    }
+
+    /// Writes the blocks of `glocks` in place, and revokes their copies in the journal (`gfs2_ail_empty_gl`). The
+    /// glocks must admit no holders, and have no changes after transaction number `changed_in`.
+    pub(crate) fn checkpoint_glocks(
+        &self,
+        glocks: &FxHashSet<LockName>,
+        changed_in: u64,
+    ) -> Result<(), Error> {
+        let mut guard: FlushGuard<'_> = self.journal_writer.lock();
+        // A change that was rolled back counts too, and the journal may have been closed since.
+        if !guard.is_durable(changed_in) && self.core()?.log().is_some_and(Log::is_dirty) {
+            self.write_transaction(&mut guard, FLUSH_NORMAL)?;
+        }
+        let blocks: Option<Vec<(u64, Block)>> =
+            self.core()?.log().and_then(|log| log.begin_partial_checkpoint(glocks));
+        if let Some(blocks) = blocks {
+            if blocks.is_empty() {
+                return Ok(());
+            }
+            self.write_blocks(&blocks)?;
+            let batch: Option<Batch> = self.core()?.begin_revoking_commit(&blocks);
+            if let Some(batch) = batch {
+                return self.commit_batch(&mut guard, &batch, FLUSH_NORMAL);
+            }
+        }
+        self.checkpoint(&guard)?;
+        self.write_transaction(&mut guard, FLUSH_NORMAL)
+    }
+
+    /// Writes blocks, which are sorted by address, to their home locations.
+    fn write_blocks(&self, blocks: &[(u64, Block)]) -> Result<(), Error> {
         let size = self.geometry.block;
-        let mut rest = &blocks[..];
+        let mut rest = blocks;
         while let Some((first, _)) = rest.first() {
             let run = rest
                 .iter()
@@ -136,7 +178,6 @@ impl FileSystem {
             written.map_err(|why| self.withdraw(format!("cannot write block {first}: {why}")))?;
             rest = &rest[run..];
         }
-        self.core()?.end_checkpoint(end);
         Ok(())
     }
 

@@ -11,21 +11,25 @@
 //!
 //! *Invariant:* the running transaction always fits into the free space between `head` and `tail`.
 
-use std::borrow::Cow;
+mod batch;
+
 use std::sync::Arc;
 
-use gfs2_format::log::{DescriptorKind, LogDescriptor, LogHeader, UNMOUNT};
-use gfs2_format::quota::StatfsChange;
-use gfs2_format::{BlockKind, Geometry, HEADER_BYTES, MAGIC};
+use gfs2_format::Geometry;
+use gfs2_format::log::{LogHeader, UNMOUNT};
 use rustc_hash::{FxHashMap, FxHashSet};
-use zerocopy::IntoBytes;
-use zerocopy::big_endian::{U32, U64};
 
+use self::batch::revoke_blocks;
+pub(crate) use self::batch::{Batch, HeaderFields};
 use super::disk::Journal;
+use crate::glock::name::LockName;
 use crate::transaction::cache::{Block, BufferState};
 
 /// Journal blocks kept free for headers that only move the tail, and for the node's `statfs_change` block.
 const SPARE_BLOCKS: u64 = 16;
+
+/// What a partial checkpoint costs beyond its blocks: a revoke, a log header and two flushes.
+const PARTIAL_CHECKPOINT_REQUESTS: usize = 4;
 
 /// Tracks the contents and free space of this node's journal. Does no I/O: `begin_commit` and
 /// `begin_checkpoint` return the blocks to write.
@@ -44,23 +48,12 @@ pub(crate) struct Log {
     pending: FxHashMap<u64, Block>,
     /// The newest header marks the journal as clean.
     is_closed: bool,
-    /// For each logged block, the journal position of the transaction with its newest copy.
-    logged_at: FxHashMap<u64, u64>,
+    /// For each logged block, the journal position of the transaction with its newest copy, and its glock.
+    logged_at: FxHashMap<u64, (u64, Option<LockName>)>,
+    /// The number of partial checkpoints since the last complete one.
+    partial_checkpoints: usize,
     /// The number of the running transaction, starting at 1 on mount.
     generation: u64,
-}
-
-/// A closed transaction that is being written to the journal.
-#[derive(Debug)]
-pub(crate) struct Batch {
-    pub generation: u64,
-    metadata: Vec<(u64, Block)>,
-    data: Vec<(u64, Block)>,
-    revokes: Vec<u64>,
-    first: u64,
-    sequence: u64,
-    /// The tail position to record in the transaction's log header.
-    tail: u64,
 }
 
 impl Log {
@@ -79,6 +72,7 @@ impl Log {
             pending: FxHashMap::default(),
             is_closed: last.flags.get() & UNMOUNT != 0,
             logged_at: FxHashMap::default(),
+            partial_checkpoints: 0,
             generation: 1,
         }
     }
@@ -115,7 +109,7 @@ impl Log {
 
     /// Returns whether the active part of the journal has a copy of the block, which a replay would write.
     pub fn has_copy(&self, addr: u64) -> bool {
-        self.logged_at.get(&addr).is_some_and(|position| *position >= self.tail)
+        self.logged_at.get(&addr).is_some_and(|(position, _)| *position >= self.tail)
     }
 
     /// Adds a revoke, which makes replay skip earlier copies of the block. Returns false if the running
@@ -193,9 +187,13 @@ impl Log {
         self.pending.len()
     }
 
-    /// Closes the running transaction and reserves its journal space. `block` returns the contents of a
-    /// modified block.
-    pub fn begin_commit(&mut self, geometry: &Geometry, mut block: impl FnMut(u64) -> Block) -> Batch {
+    /// Closes the running transaction and reserves its journal space. `block` returns the contents and the
+    /// glock of a modified block.
+    pub fn begin_commit(
+        &mut self,
+        geometry: &Geometry,
+        mut block: impl FnMut(u64) -> (Block, Option<LockName>),
+    ) -> Batch {
         let needed = self.blocks_needed(geometry);
         assert!(
             needed <= self.free_blocks(),
@@ -208,10 +206,6 @@ impl Log {
             all.sort_unstable();
             all
         };
-        let metadata: Vec<_> =
-            of(BufferState::Metadata, &self.running).into_iter().map(|addr| (addr, block(addr))).collect();
-        let data: Vec<_> =
-            of(BufferState::Data, &self.running).into_iter().map(|addr| (addr, block(addr))).collect();
         let mut revokes: Vec<u64> = self.revokes.drain().collect();
         revokes.sort_unstable();
         for addr in &revokes {
@@ -221,10 +215,14 @@ impl Log {
             self.logged_at.remove(addr);
         }
         // The flush lock keeps a checkpoint from starting before this commit is durable.
-        for (addr, block) in metadata.iter().chain(&data) {
-            self.logged_at.insert(*addr, self.head);
-            self.pending.insert(*addr, Arc::clone(block));
-        }
+        let mut log = |addr: u64| {
+            let (block, glock): (Block, Option<LockName>) = block(addr);
+            self.logged_at.insert(addr, (self.head, glock));
+            self.pending.insert(addr, Arc::clone(&block));
+            (addr, block)
+        };
+        let [metadata, data]: [Vec<(u64, Block)>; 2] = [BufferState::Metadata, BufferState::Data]
+            .map(|state| of(state, &self.running).into_iter().map(&mut log).collect());
         let batch = Batch {
             generation: self.generation,
             metadata,
@@ -247,7 +245,7 @@ impl Log {
         self.is_closed = is_clean;
         if self.tail != batch.tail {
             self.tail = batch.tail;
-            self.logged_at.retain(|_, position| *position >= batch.tail);
+            self.logged_at.retain(|_, (position, _)| *position >= batch.tail);
         }
     }
 
@@ -264,121 +262,31 @@ impl Log {
     /// calls.
     pub fn end_checkpoint(&mut self, end: u64) {
         self.pending.clear();
-        self.checkpointed = end;
-    }
-}
-
-fn revoke_blocks(revokes: usize, geometry: &Geometry) -> u64 {
-    if revokes == 0 {
-        return 0;
-    }
-    let more = revokes.saturating_sub(geometry.descriptor_pointers);
-    1 + more.div_ceil(geometry.indirect_pointers) as u64
-}
-
-impl Batch {
-    /// The addresses and contents of the transaction's metadata blocks.
-    pub fn metadata(&self) -> &[(u64, Block)] {
-        &self.metadata
+        (self.checkpointed, self.partial_checkpoints) = (end, 0);
     }
 
-    /// Returns the descriptors, blocks and revokes, one journal block each, and the position of the first. The log
-    /// header must follow them.
-    pub fn blocks(&self, geometry: &Geometry) -> (Vec<Cow<'_, [u8]>>, u64) {
-        let mut out: Vec<Cow<'_, [u8]>> = Vec::new();
-        let size = geometry.block.bytes();
-        for chunk in self.metadata.chunks(geometry.descriptor_pointers) {
-            let addresses = chunk.iter().map(|(addr, _)| *addr);
-            out.push(descriptor(size, DescriptorKind::Metadata, chunk.len(), addresses).into());
-            out.extend(chunk.iter().map(|(_, block)| Cow::Borrowed(&**block)));
+    /// Returns the logged blocks of `glocks`, sorted by address, or `None` if a complete checkpoint is the better choice.
+    /// That is so once the partial ones have cost as much, because it makes further demotions free.
+    pub fn begin_partial_checkpoint(&self, glocks: &FxHashSet<LockName>) -> Option<Vec<(u64, Block)>> {
+        let covered =
+            self.logged_at.iter().filter(|(_, (_, glock))| glock.is_none_or(|name| glocks.contains(&name)));
+        let mut blocks: Vec<(u64, Block)> =
+            covered.map(|(addr, _)| Some((*addr, self.pending(*addr)?))).collect::<Option<_>>()?;
+        blocks.sort_unstable_by_key(|(addr, _)| *addr);
+        let others: usize = self.pending.len() - blocks.len();
+        (blocks.is_empty() || others > 1 + self.partial_checkpoints * PARTIAL_CHECKPOINT_REQUESTS)
+            .then_some(blocks)
+    }
+
+    /// Revokes the blocks from `begin_partial_checkpoint`, once they are written. Returns false, without any change, if
+    /// the revokes do not fit, or would cancel a change in the running transaction.
+    pub fn end_partial_checkpoint(&mut self, blocks: &[(u64, Block)], geometry: &Geometry) -> bool {
+        let needed: u64 = self.blocks_needed(geometry) + revoke_blocks(blocks.len(), geometry) + SPARE_BLOCKS;
+        if needed > self.free_blocks() || blocks.iter().any(|(addr, _)| self.running.contains_key(addr)) {
+            return false;
         }
-        for chunk in self.data.chunks(geometry.descriptor_pointers / 2) {
-            let words = chunk.iter().map(|(addr, block)| [*addr, u64::from(is_escaped(block))]);
-            out.push(descriptor(size, DescriptorKind::JournaledData, chunk.len(), words.flatten()).into());
-            for (_, block) in chunk {
-                let mut logged: Cow<'_, [u8]> = Cow::Borrowed(block);
-                if is_escaped(block) {
-                    logged.to_mut()[..4].fill(0);
-                }
-                out.push(logged);
-            }
-        }
-        let mut revokes: Vec<u8> = Vec::new();
-        self.push_revokes(&mut revokes, geometry);
-        out.extend(revokes.chunks(size).map(|block| block.to_vec().into()));
-        (out, self.first)
+        self.revokes.extend(blocks.iter().map(|(addr, _)| *addr));
+        self.partial_checkpoints += 1;
+        true
     }
-
-    fn push_revokes(&self, out: &mut Vec<u8>, geometry: &Geometry) {
-        if self.revokes.is_empty() {
-            return;
-        }
-        let length = revoke_blocks(self.revokes.len(), geometry) as u32;
-        let (first, more) = self.revokes.split_at(self.revokes.len().min(geometry.descriptor_pointers));
-        let begin = out.len();
-        out.extend_from_slice(
-            LogDescriptor::new(DescriptorKind::Revoke, length, self.revokes.len() as u32).as_bytes(),
-        );
-        first.iter().for_each(|addr| out.extend_from_slice(&addr.to_be_bytes()));
-        out.resize(begin + geometry.block.bytes(), 0);
-        for chunk in more.chunks(geometry.indirect_pointers) {
-            let begin = out.len();
-            out.extend_from_slice(BlockKind::LogBlock.header(0).as_bytes());
-            debug_assert_eq!(out.len() - begin, HEADER_BYTES);
-            chunk.iter().for_each(|addr| out.extend_from_slice(&addr.to_be_bytes()));
-            out.resize(begin + geometry.block.bytes(), 0);
-        }
-    }
-
-    /// Serializes the log header that commits the transaction after its `blocks` blocks, and returns it with
-    /// its journal position.
-    pub fn header(&self, log: &HeaderFields<'_>, geometry: &Geometry, blocks: u64) -> (Vec<u8>, u64) {
-        let position = self.first + blocks;
-        let in_ring = |position: u64| (position % u64::from(log.journal.blocks)) as u32;
-        let at = in_ring(position);
-        let mut header = LogHeader::new(
-            log.journal.jid,
-            self.sequence,
-            log.flags,
-            in_ring(self.tail),
-            at,
-            log.journal.address(at),
-            log.journal.dinode,
-        );
-        header.time_s = U64::new(log.time.s as u64);
-        header.time_ns = U32::new(log.time.ns);
-        header.statfs_addr = U64::new(log.statfs_addr);
-        header.quota_addr = U64::new(log.quota_addr);
-        header.statfs = log.statfs;
-        (header.into_block(geometry.block.bytes()), position)
-    }
-}
-
-/// The fields of a log header that do not come from the transaction itself.
-pub(crate) struct HeaderFields<'a> {
-    pub journal: &'a Journal,
-    pub flags: u32,
-    pub time: gfs2_format::dinode::Timestamp,
-    pub statfs_addr: u64,
-    pub quota_addr: u64,
-    pub statfs: StatfsChange,
-}
-
-/// Returns whether a data block starts with the GFS2 magic number. It must be escaped, or recovery could
-/// mistake it for metadata.
-fn is_escaped(block: &[u8]) -> bool {
-    block.starts_with(&MAGIC.to_be_bytes())
-}
-
-fn descriptor(
-    block_bytes: usize,
-    kind: DescriptorKind,
-    blocks: usize,
-    words: impl Iterator<Item = u64>,
-) -> Vec<u8> {
-    let mut out: Vec<u8> = Vec::with_capacity(block_bytes);
-    out.extend_from_slice(LogDescriptor::new(kind, blocks as u32 + 1, blocks as u32).as_bytes());
-    words.for_each(|word| out.extend_from_slice(&word.to_be_bytes()));
-    out.resize(block_bytes, 0);
-    out
 }

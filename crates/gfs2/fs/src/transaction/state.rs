@@ -215,7 +215,7 @@ impl Core {
                 // Until this commit is durable, a crash may leave either bitmap.
                 *committed = committed.iter().zip(&*buffer.data).map(|(old, new)| old | new).collect();
             }
-            buffer.data.clone()
+            (buffer.data.clone(), buffer.glock)
         }))
     }
 
@@ -242,6 +242,12 @@ impl Core {
             log.end_checkpoint(end);
         }
         self.shrink();
+    }
+
+    /// Starts the commit that revokes the `blocks` of a partial checkpoint. Returns `None` if they cannot be revoked.
+    pub fn begin_revoking_commit(&mut self, blocks: &[(u64, Block)]) -> Option<Batch> {
+        let is_revoked: bool = self.log.as_mut()?.end_partial_checkpoint(blocks, &self.geometry);
+        if is_revoked { self.begin_commit() } else { None }
     }
 
     /// The block ranges that the journal commit `batch` frees. They cannot be reallocated before `end_commit`

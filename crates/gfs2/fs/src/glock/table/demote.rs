@@ -17,6 +17,8 @@ pub(in crate::glock) struct Demotion {
     pub target: Option<LockMode>,
     /// This is the iopen glock of an inode that another node has tried to delete, and may have given up on.
     pub is_delete_requested: bool,
+    /// The number of the latest transaction that has changed a block under the glock.
+    pub changed_in: Option<u64>,
 }
 
 /// What the demote worker can do now about the glocks that other nodes have requested.
@@ -96,7 +98,13 @@ impl GlockTable {
             glock.is_demote_pending = waits && name.kind != LockKind::Iopen;
             if !waits && glock.mode > target {
                 let is_delete_requested: bool = std::mem::take(&mut glock.is_delete_requested);
-                plan.demotions.push(Demotion { name: *name, mode: glock.mode, target, is_delete_requested });
+                plan.demotions.push(Demotion {
+                    name: *name,
+                    mode: glock.mode,
+                    target,
+                    is_delete_requested,
+                    changed_in: glock.changed_in.take(),
+                });
                 glock.is_changing = true;
             }
             waits
