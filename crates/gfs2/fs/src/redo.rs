@@ -31,6 +31,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 use crate::redo::request::{THREAD_SLOTS, current_request};
 use crate::transaction::cache::BufferState;
 use crate::transaction::data_write::{DataWrite, WriteSource};
+use crate::transaction::dirty_data::BufferedWrites;
 
 /// The size of each of the redo log's two areas for records. A journal transaction is committed once its redo
 /// records fill half of an area.
@@ -73,7 +74,8 @@ struct FileHeader {
     is_frozen: u32,
 }
 
-/// The version of the file layout. Increment it on any change to the format of records.
+/// The version of the file layout. Increment it if records change, other than by a new kind of step, which an
+/// older reader refuses.
 const LAYOUT: u32 = 2;
 
 #[derive(Clone, Copy, Debug, FromBytes, Immutable, IntoBytes, KnownLayout)]
@@ -102,7 +104,7 @@ struct StepHeader {
     kind: u32,
     /// Byte offset of the change within the block.
     at: u32,
-    /// Where the change applies: a block address or, for the change kinds `WRITE` and `ZEROES`, a byte offset
+    /// Where the change applies: a block address or, for the change kinds that write data, a byte offset
     /// on the device.
     addr: u64,
     len: u64,
@@ -116,11 +118,15 @@ const DATA: u32 = 2;
 const NEW: u32 = 4;
 const WRITE: u32 = 8;
 const ZEROES: u32 = 9;
+/// A new data block that is kept in memory until the commit, and a write to such a block. Only on a shared mount.
+const BUFFER: u32 = 10;
+const BUFFERED_WRITE: u32 = 11;
 
 /// One parsed change from a redo record, for the next mount daemon to reapply.
 #[derive(Debug, Eq, PartialEq)]
 pub(crate) enum RedoOp {
     Revoke(u64),
+    Buffer(u64),
     Change { addr: u64, state: BufferState, is_new: bool, at: usize, bytes: Vec<u8> },
     Write { offset: u64, bytes: Vec<u8> },
     Zeroes { offset: u64, len: u64 },
@@ -205,6 +211,13 @@ impl RedoLog {
 
     pub(crate) fn revoke(&mut self, addr: u64) {
         self.push(REVOKE, 0, addr, 0, &[]);
+    }
+
+    pub(crate) fn buffer(&mut self, buffered: &BufferedWrites) {
+        buffered.new_blocks.iter().for_each(|addr| self.push(BUFFER, 0, *addr, 0, &[]));
+        for (offset, bytes) in &buffered.parts {
+            self.push(BUFFERED_WRITE, 0, *offset, bytes.len() as u64, bytes);
+        }
     }
 
     /// Adds the byte ranges in which block `addr` has changed from `before` to `after` to the redo record of
@@ -396,7 +409,8 @@ fn parse_steps(mut bytes: &[u8], is_written: bool) -> Option<Vec<RedoOp>> {
         steps.push(match kind {
             REVOKE => RedoOp::Revoke(addr),
             WRITE | ZEROES if is_written => continue,
-            WRITE => RedoOp::Write { offset: addr, bytes: own.to_vec() },
+            BUFFER => RedoOp::Buffer(addr),
+            WRITE | BUFFERED_WRITE => RedoOp::Write { offset: addr, bytes: own.to_vec() },
             ZEROES => RedoOp::Zeroes { offset: addr, len },
             change => {
                 let state = match change & !NEW {

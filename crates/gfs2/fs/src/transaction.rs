@@ -7,18 +7,23 @@ mod blocks;
 mod budget;
 pub(crate) mod cache;
 pub(crate) mod data_write;
+pub(crate) mod dirty_data;
 pub(crate) mod gate;
 mod run;
 pub(crate) mod state;
+
+use std::ops::Range;
 
 use gfs2_format::dinode::Timestamp;
 
 use crate::error::{Abort, Attempt};
 use crate::glock::name::{LockMode, LockName};
+use crate::inode::file::ReadSegment;
 use crate::redo::WriteMarker;
 use crate::statfs::counters::Statfs;
 use crate::transaction::cache::{Buffer, BufferState};
 use crate::transaction::data_write::{DataWrite, WriteSource};
+use crate::transaction::dirty_data::BufferedWrites;
 use crate::transaction::state::Core;
 
 /// The result of a file system operation that has succeeded on the cached metadata, and the data writes that
@@ -49,6 +54,8 @@ pub(crate) struct Transaction<'a> {
     /// The timestamp for all changes that this file system operation makes.
     pub now: Timestamp,
     writes: Vec<DataWrite>,
+    /// The new data blocks that stay in memory until the commit.
+    buffered_blocks: Vec<u64>,
     attempt: u64,
     undo: Vec<Undo>,
     /// The inode whose dinode was accessed last. Blocks accessed after it are assumed to be protected by this
@@ -62,14 +69,28 @@ impl Transaction<'_> {
     fn attempt<T>(
         core: &mut Core,
         now: Timestamp,
+        payload: &[u8],
         operation: impl FnOnce(&mut Transaction<'_>) -> Attempt<T>,
     ) -> Attempt<Completed<T>> {
         let attempt: u64 = core.begin_attempt();
         let statfs: Statfs = core.statfs;
-        let mut tx =
-            Transaction { core: &mut *core, now, writes: Vec::new(), attempt, undo: Vec::new(), inode: 0 };
+        let mut tx = Transaction {
+            core: &mut *core,
+            now,
+            writes: Vec::new(),
+            buffered_blocks: Vec::new(),
+            attempt,
+            undo: Vec::new(),
+            inode: 0,
+        };
         let result = tx.ensure_rindex().and_then(|()| operation(&mut tx)).and_then(|value| {
-            let record = if tx.undo.is_empty() { None } else { tx.admit()? };
+            let new_blocks: Vec<u64> = std::mem::take(&mut tx.buffered_blocks);
+            let buffered: BufferedWrites = tx.core.dirty_data.take_from(&mut tx.writes, new_blocks, payload);
+            let record =
+                if tx.undo.is_empty() && buffered.parts.is_empty() { None } else { tx.admit(&buffered)? };
+            if let Some(log) = &tx.core.log {
+                tx.core.dirty_data.apply(&buffered, log.generation());
+            }
             Ok(Completed { value, writes: std::mem::take(&mut tx.writes), record })
         });
         if result.is_err() {
@@ -82,7 +103,7 @@ impl Transaction<'_> {
 
     /// Checks that this node has the glocks and the journal space for the operation's changes. Then appends
     /// the changes to the redo log, from which a restarted daemon repeats uncommitted operations.
-    fn admit(&mut self) -> Attempt<Option<(u64, WriteMarker)>> {
+    fn admit(&mut self, buffered: &BufferedWrites) -> Attempt<Option<(u64, WriteMarker)>> {
         self.require_glocks_for_changes()?;
         let Core { log: Some(log), redo, cache, statfs, geometry, .. } = &mut *self.core else {
             return Ok(None);
@@ -102,6 +123,7 @@ impl Transaction<'_> {
                 None => redo.revoke(*addr),
             }
         }
+        redo.buffer(buffered);
         let record = redo.end(log.next_sequence(), statfs.local(), &self.writes).ok_or(Abort::LogFull)?;
         Ok(record.map(|record| (record, redo.write_marker())))
     }
@@ -125,6 +147,19 @@ impl Transaction<'_> {
     /// Queues a write of file data. It is dropped if the current file system operation is rolled back.
     pub fn queue_write(&mut self, offset: u64, source: WriteSource) {
         self.writes.push(DataWrite { offset, source });
+    }
+
+    /// On a shared mount, keeps newly allocated data blocks in memory until the commit. The attempt must write all
+    /// their bytes.
+    pub fn buffer_new_blocks(&mut self, blocks: Range<u64>) {
+        if self.core.glocks.is_some() {
+            self.buffered_blocks.extend(blocks);
+        }
+    }
+
+    /// The segments from which a byte range of the device is read.
+    pub fn plan_device_read(&self, bytes: Range<u64>) -> impl Iterator<Item = ReadSegment> {
+        self.core.dirty_data.plan_read(bytes)
     }
 
     /// Aborts the current file system operation unless this node holds the glock of every modified block

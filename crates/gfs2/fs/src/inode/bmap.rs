@@ -245,6 +245,7 @@ impl Transaction<'_> {
                 let mut bytes = content.to_vec();
                 bytes.resize(self.core.geometry.block.bytes(), 0);
                 let offset = new << self.core.geometry.block.shift();
+                self.buffer_new_blocks(new..new + 1);
                 self.queue_write(offset, WriteSource::Bytes(bytes));
             }
             new

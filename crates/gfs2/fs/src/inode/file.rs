@@ -14,7 +14,7 @@ use crate::transaction::data_write::WriteSource;
 /// One contiguous part of a file read, and where its bytes come from: the cache, the device or a hole.
 #[derive(Debug)]
 pub(crate) enum ReadSegment {
-    /// Data copied from the cache: stuffed or journaled data.
+    /// Data copied from the cache: stuffed, journaled or dirty data.
     Bytes(Vec<u8>),
     /// Data to read from the device at this byte offset.
     Disk { offset: u64, len: usize },
@@ -36,6 +36,9 @@ pub(crate) const SIZE_MAX: u64 = i64::MAX as u64;
 
 /// Maximum number of blocks that fallocate allocates in one transaction (64 MiB with 4 KiB blocks).
 const PREALLOCATE_BLOCKS_MAX: u64 = 16384;
+
+/// Larger writes go to the disk at once, which costs less than copying them.
+const BUFFERED_WRITE_BYTES_MAX: usize = 64 << 10;
 
 impl Transaction<'_> {
     fn regular_dinode(&mut self, ino: u64) -> Attempt<Dinode> {
@@ -69,19 +72,21 @@ impl Transaction<'_> {
         while at < end {
             let within = at % size;
             let extent = self.map(ino, at / size, (end - at + within).div_ceil(size))?;
-            let len = (extent.blocks * size - within).min(end - at) as usize;
-            segments.push(match extent.physical {
-                None => ReadSegment::Zeroes(len),
+            let mut len: u64 = (extent.blocks * size - within).min(end - at);
+            match extent.physical {
+                None => segments.push(ReadSegment::Zeroes(len as usize)),
                 Some(block) if dinode.flags().contains(Flags::JDATA) => {
-                    let len = len.min((size - within) as usize);
-                    ReadSegment::Bytes(self.data_block(block)?[within as usize..][..len].to_vec())
+                    len = len.min(size - within);
+                    segments.push(ReadSegment::Bytes(
+                        self.data_block(block)?[within as usize..][..len as usize].to_vec(),
+                    ));
                 }
-                Some(block) => ReadSegment::Disk { offset: block * size + within, len },
-            });
-            at += match segments.last() {
-                Some(ReadSegment::Bytes(bytes)) => bytes.len() as u64,
-                _ => len as u64,
-            };
+                Some(block) => {
+                    let start: u64 = block * size + within;
+                    segments.extend(self.plan_device_read(start..start + len));
+                }
+            }
+            at += len;
         }
         Ok(segments)
     }
@@ -140,7 +145,10 @@ impl Transaction<'_> {
                 let whole = physical * size..(physical + extent.blocks) * size;
                 let part = whole.start + within..whole.start + within + len;
                 match payload {
-                    Some(_) => {
+                    Some(payload) => {
+                        if is_new && payload.len() <= BUFFERED_WRITE_BYTES_MAX {
+                            self.buffer_new_blocks(physical..physical + extent.blocks);
+                        }
                         if is_new {
                             self.write_zeroes(whole.start..part.start);
                         }

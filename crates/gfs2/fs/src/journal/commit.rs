@@ -88,6 +88,7 @@ impl FileSystem {
     fn commit_batch(&self, guard: &mut FlushGuard<'_>, batch: &Batch, flags: u32) -> Result<(), Error> {
         self.journal_writer.wait_for_data_writes(batch.generation);
         self.check_not_withdrawn()?;
+        self.write_blocks(&batch.ordered_data)?;
         self.write_batch(batch, flags)
             .map_err(|why| self.withdraw(format!("cannot write the journal: {why}")))?;
         self.discard_freed(batch)?;

@@ -192,6 +192,7 @@ impl Log {
     pub fn begin_commit(
         &mut self,
         geometry: &Geometry,
+        ordered_data: Vec<(u64, Block)>,
         mut block: impl FnMut(u64) -> (Block, Option<LockName>),
     ) -> Batch {
         let needed = self.blocks_needed(geometry);
@@ -225,6 +226,7 @@ impl Log {
             .map(|state| of(state, &self.running).into_iter().map(&mut log).collect());
         let batch = Batch {
             generation: self.generation,
+            ordered_data,
             metadata,
             data,
             revokes,

@@ -31,6 +31,9 @@ impl FileSystem {
         if leaves_journal {
             // Data now bypasses the journal, so no older copy may remain there for a replay to restore.
             self.flush_and_checkpoint()?;
+        } else if mask.contains(Flags::JDATA) && wanted.contains(Flags::JDATA) {
+            // Journaled data is read from the disk, so none of the file's blocks may be dirty.
+            self.commit()?;
         }
         self.run(|tx| {
             if leaves_journal {

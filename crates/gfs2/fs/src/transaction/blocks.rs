@@ -211,6 +211,7 @@ impl Transaction<'_> {
                     let outside = || Malformed::new("redo record", "place", at, "inside of its block");
                     target.ok_or_else(|| Abort::corrupt(*addr, outside()))?.copy_from_slice(bytes);
                 }
+                RedoOp::Buffer(addr) => self.buffered_blocks.push(*addr),
                 RedoOp::Write { offset, bytes } => {
                     self.queue_write(*offset, WriteSource::Bytes(bytes.clone()));
                 }

@@ -34,6 +34,15 @@ impl DataWrite {
 }
 
 impl WriteSource {
+    pub fn slice(&self, part: Range<u64>) -> Self {
+        let (start, end): (usize, usize) = (part.start as usize, part.end as usize);
+        match self {
+            Self::Bytes(bytes) => Self::Bytes(bytes[start..end].to_vec()),
+            Self::Zeroes(_) => Self::Zeroes(part.end - part.start),
+            Self::Payload(range) => Self::Payload(range.start + start..range.start + end),
+        }
+    }
+
     pub fn bytes<'a>(&'a self, payload: &'a [u8]) -> Cow<'a, [u8]> {
         match self {
             Self::Bytes(bytes) => Cow::Borrowed(bytes),

@@ -46,7 +46,7 @@ impl FileSystem {
         loop {
             let mut core = self.core()?;
             let is_first = core.log.as_ref().is_some_and(|log| !log.is_dirty());
-            match Transaction::attempt(&mut core, now(), &mut operation) {
+            match Transaction::attempt(&mut core, now(), payload, &mut operation) {
                 Ok(Completed { value, writes, record }) => {
                     self.hold_reply_glocks(&mut core);
                     let generation = core.log.as_ref().map_or(0, Log::generation);

@@ -11,6 +11,7 @@ use zerocopy::IntoBytes;
 
 use super::budget::Budget;
 use super::cache::{Block, BufferCache, BufferState};
+use super::dirty_data::DirtyData;
 use super::gate::{Closure, WriteGate};
 use crate::glock::name::{LockKind, LockName};
 use crate::glock::table::GlockTable;
@@ -58,6 +59,7 @@ pub(crate) struct Core {
     pub root: u64,
     budget: Budget,
     pub(super) cache: BufferCache,
+    pub(super) dirty_data: DirtyData,
     /// This node's journal state. `None` on a spectator mount and after unmount.
     pub(super) log: Option<Log>,
     /// The log that lets the next daemon redo uncommitted operations, if the mount supports restarts.
@@ -72,6 +74,7 @@ impl Core {
     pub fn new(geometry: Geometry, blocks_max: usize) -> Self {
         let budget: Budget = Budget::new(blocks_max);
         Self {
+            dirty_data: DirtyData::new(geometry.block),
             geometry,
             budget,
             cache: BufferCache::new(budget.cached_max()),
@@ -158,7 +161,7 @@ impl Core {
         self.log.as_ref().is_some_and(|log| {
             log.wants_commit(&self.geometry)
                 || fills_redo && log.is_dirty()
-                || log.running_blocks() > self.budget.commit_above()
+                || self.running_blocks() > self.budget.commit_above()
         })
     }
 
@@ -171,7 +174,11 @@ impl Core {
 
     /// Returns whether the background commits have fallen so far behind that operations must wait for them.
     pub fn is_overdue(&self) -> bool {
-        self.log.as_ref().is_some_and(|log| log.running_blocks() > self.budget.wait_above())
+        self.running_blocks() > self.budget.wait_above()
+    }
+
+    fn running_blocks(&self) -> usize {
+        self.log.as_ref().map_or(0, Log::running_blocks) + self.dirty_data.running_blocks()
     }
 
     /// Returns whether a commit or a checkpoint is due.
@@ -208,7 +215,7 @@ impl Core {
             );
         }
         let (cache, log) = (&mut self.cache, self.log.as_mut()?);
-        Some(log.begin_commit(&self.geometry, |addr| {
+        Some(log.begin_commit(&self.geometry, self.dirty_data.begin_commit(), |addr| {
             let buffer = cache.get(addr).expect("dirty blocks are not evicted");
             buffer.state = BufferState::Clean;
             if let Some(committed) = &mut buffer.committed {
@@ -225,6 +232,7 @@ impl Core {
         if let Some(log) = self.log.as_mut() {
             log.end_commit(batch, is_clean);
         }
+        self.dirty_data.end_commit(batch.generation);
         for (addr, committed) in batch.metadata() {
             let Some(buffer) = self.cache.peek(*addr) else { continue };
             if buffer.committed.take().is_some() {

@@ -15,6 +15,8 @@ use crate::transaction::cache::Block;
 #[derive(Debug)]
 pub(crate) struct Batch {
     pub generation: u64,
+    /// The dirty file data, which is written in place before the transaction is logged.
+    pub ordered_data: Vec<(u64, Block)>,
     pub(super) metadata: Vec<(u64, Block)>,
     pub(super) data: Vec<(u64, Block)>,
     pub(super) revokes: Vec<u64>,
