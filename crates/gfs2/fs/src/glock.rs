@@ -14,6 +14,7 @@
 //!
 //! `table` is the state machine, which neither blocks nor calls the lock manager. The other modules drive it.
 
+mod ahead;
 pub(crate) mod cluster;
 mod demote;
 mod freeze;

@@ -35,6 +35,14 @@ pub trait DlmConnection: Send + Sync {
     /// ESHUTDOWN if the connection has ended.
     fn send(&self, request: &ClientRequest) -> Result<(), Errno>;
 
+    /// Sends several requests, if possible in one message.
+    ///
+    /// # Errors
+    /// ESHUTDOWN if the connection has ended.
+    fn send_all(&self, requests: &[ClientRequest]) -> Result<(), Errno> {
+        requests.iter().try_for_each(|request| self.send(request))
+    }
+
     /// Blocks until the next event arrives. Returns `None` once the connection has ended.
     fn receive(&self) -> Option<ClientEvent>;
 

@@ -202,15 +202,6 @@ impl Transaction<'_> {
         self.require_glocks(&[(LockName::iopen(ino), LockMode::Shared)])
     }
 
-    /// Aborts the current file system operation unless this node holds a newly allocated inode's glock
-    /// exclusively and its iopen glock shared.
-    pub fn require_new_inode_glocks(&mut self, ino: u64) -> Attempt<()> {
-        self.require_glocks(&[
-            (LockName::inode(ino), LockMode::Exclusive),
-            (LockName::iopen(ino), LockMode::Shared),
-        ])
-    }
-
     /// Runs `operation` with block accesses attributed to the glock of `ino`, then restores the current
     /// inode.
     pub fn with_inode<T>(&mut self, ino: u64, operation: impl FnOnce(&mut Self) -> Attempt<T>) -> Attempt<T> {

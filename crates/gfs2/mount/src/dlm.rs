@@ -2,7 +2,7 @@
 
 mod join;
 
-use std::io::BufReader;
+use std::io::{BufReader, Write};
 use std::net::Shutdown;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
@@ -43,8 +43,16 @@ pub fn reconnect() -> Result<(DlmSocket, OwnedFd), JoinError> {
 
 impl DlmConnection for DlmSocket {
     fn send(&self, request: &ClientRequest) -> Result<(), Errno> {
+        self.send_all(std::slice::from_ref(request))
+    }
+
+    fn send_all(&self, requests: &[ClientRequest]) -> Result<(), Errno> {
+        let mut frames: Vec<u8> = Vec::new();
+        for request in requests {
+            frames.extend(frame::encode("request", request).map_err(|_| Errno::SHUTDOWN)?);
+        }
         let _sending: MutexGuard<'_, ()> = self.sending.lock().unwrap_or_else(PoisonError::into_inner);
-        frame::send(&mut &self.stream, "order", None, request).map_err(|_| Errno::SHUTDOWN)
+        (&self.stream).write_all(&frames).map_err(|_| Errno::SHUTDOWN)
     }
 
     fn receive(&self) -> Option<ClientEvent> {

@@ -1,6 +1,6 @@
 //! The connections of local DLM clients.
 
-use std::io::BufReader;
+use std::io::{BufRead, BufReader};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
@@ -26,6 +26,13 @@ impl DlmService {
         while let Ok(bytes) = frame::receive(&mut incoming, "request", None) {
             queue.wait_for_space();
             let request: Result<ClientRequest, String> = self.accept_request(&bytes);
+            // A batch of lock requests gets one write of replies, and one to each other node.
+            let more: Vec<ClientRequest> = match request {
+                Ok(ClientRequest::Lock { .. }) => {
+                    std::iter::from_fn(|| take_buffered_lock(&mut incoming)).collect()
+                }
+                _ => Vec::new(),
+            };
             let mut state = self.state();
             if !state.is_connection_of(number, &queue) {
                 return;
@@ -44,7 +51,11 @@ impl DlmService {
                         matches!(request, ClientRequest::Join(_)),
                         matches!(request, ClientRequest::RequireRecovery | ClientRequest::Resume(_)),
                     );
-                    self.drive(&mut state, |manager, out| manager.handle_request(number, request, out));
+                    self.drive(&mut state, |manager, out| {
+                        std::iter::once(request)
+                            .chain(more)
+                            .for_each(|request| manager.handle_request(number, request, out));
+                    });
                     if joins {
                         self.publish_reports(&mut state);
                     }
@@ -77,6 +88,18 @@ impl DlmService {
         }
         Ok(request)
     }
+}
+
+/// Takes the next request if it has been read completely, and asks for a new lock.
+fn take_buffered_lock(incoming: &mut BufReader<UnixStream>) -> Option<ClientRequest> {
+    let mut rest: &[u8] = incoming.buffer();
+    let request: ClientRequest =
+        frame::decode("request", &frame::receive(&mut rest, "request", None).ok()?).ok()?;
+    let length: usize = incoming.buffer().len() - rest.len();
+    matches!(request, ClientRequest::Lock { .. }).then(|| {
+        incoming.consume(length);
+        request
+    })
 }
 
 impl State {

@@ -61,6 +61,11 @@ impl LockName {
         Self { kind: LockKind::Iopen, number }
     }
 
+    /// The glocks that the creation of an inode needs.
+    pub(crate) fn of_new_inode(ino: u64) -> [(Self, LockMode); 2] {
+        [(Self::inode(ino), LockMode::Exclusive), (Self::iopen(ino), LockMode::Shared)]
+    }
+
     pub(crate) fn quota(id: QuotaId) -> Self {
         Self { kind: LockKind::Quota, number: id.index() }
     }

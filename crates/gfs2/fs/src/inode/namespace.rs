@@ -93,7 +93,7 @@ impl Transaction<'_> {
             kind == FileType::Directory && (parent.flags().contains(Flags::TOP_DIR) || dir == self.core.root);
         let near = if is_spread { self.core.rgrps.next_spread_goal() } else { parent.goal_meta.get() + 1 };
         let (ino, generation) = self.allocate_dinode(near)?;
-        self.require_new_inode_glocks(ino)?;
+        self.require_glocks(&LockName::of_new_inode(ino))?;
         if !parent.flags().contains(Flags::SYSTEM) {
             self.charge(new.uid, gid, 1)?;
         }

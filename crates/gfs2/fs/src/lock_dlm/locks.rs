@@ -123,6 +123,18 @@ impl LockDlm {
         self.try_mode(name, dlm_mode(mode), self.lvb_flags(name, mode).union(bast))
     }
 
+    /// Requests locks that this node does not hold, all at once, without waiting for their holders or disturbing them.
+    /// Returns whether each was granted.
+    pub(crate) fn try_lock_all(&self, wanted: &[(LockName, LockMode)]) -> Result<Vec<bool>, Errno> {
+        let register = |(name, mode): &(LockName, LockMode)| {
+            self.register(*name, dlm_mode(*mode), self.lvb_flags(*name, *mode))
+        };
+        let locks: Vec<NewLock> = wanted.iter().map(register).collect();
+        self.connection
+            .send_all(&locks.iter().map(|new| new.request(Flags::NO_QUEUE)).collect::<Vec<_>>())?;
+        locks.into_iter().map(|new| self.finish_try(new)).collect()
+    }
+
     /// Demotes a lock to `target`, or releases it if that is `None`. An exclusive resource group or quota glock
     /// leaves `lvb` for the next holder.
     pub(crate) fn demote(&self, name: LockName, target: Option<LockMode>, lvb: Lvb) -> Result<(), Errno> {
@@ -161,10 +173,14 @@ impl LockDlm {
             return Ok(self.call(lock, &request)?.result == LockResult::Granted);
         }
         let new: NewLock = self.register(name, mode, flags);
-        let is_granted: bool =
-            self.call(new.lock, &new.request(Flags::default()))?.result == LockResult::Granted;
+        self.connection.send(&new.request(Flags::default()))?;
+        self.finish_try(new)
+    }
+
+    fn finish_try(&self, new: NewLock) -> Result<bool, Errno> {
+        let is_granted: bool = self.wait_for_completion(new.lock)?.result == LockResult::Granted;
         if !is_granted {
-            self.state().locks.remove(name);
+            self.state().locks.remove(new.name);
         }
         Ok(is_granted)
     }

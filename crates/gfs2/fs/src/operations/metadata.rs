@@ -90,7 +90,7 @@ impl FileSystem {
     /// # Errors
     /// EEXIST, ENOSPC, EDQUOT, EMLINK, ENAMETOOLONG; ENOENT if `dir` has been removed.
     pub fn create(&self, dir: u64, name: &[u8], new: &NewInode<'_>) -> Result<Attributes, Error> {
-        self.run(|tx| tx.create_inode(dir, name, new))
+        self.run(|tx| tx.create_inode(dir, name, new)).inspect(|inode| self.prepare_next_creates(inode.ino))
     }
 
     /// Creates the hard link `name` in `dir` to the inode `ino`.

@@ -101,7 +101,8 @@ impl Transaction<'_> {
     /// ENOSPC.
     pub fn allocate_dinode(&mut self, goal: u64) -> Attempt<(u64, u64)> {
         let (group, run) = self.find_free_run(&AllocRequest { owner: 0, goal, blocks: 1 })?;
-        self.set_states(group, run.start..run.start + 1, BlockState::Free, BlockState::Dinode)?;
+        let addr: u64 = self.free_in_dinode_window(group)?.map_or(run.start, |free| free.start);
+        self.set_states(group, addr..addr + 1, BlockState::Free, BlockState::Dinode)?;
         let mut generation = 0;
         self.change_group(group, |header| {
             // 0 is not a valid generation number.
@@ -111,7 +112,7 @@ impl Transaction<'_> {
             header.dinodes = U32::new(header.dinodes.get() + 1);
         })?;
         self.core.statfs.adjust(-1, 1);
-        Ok((run.start, generation))
+        Ok((addr, generation))
     }
 
     /// Marks a run of used blocks as free. The caller must revoke those that were journaled.

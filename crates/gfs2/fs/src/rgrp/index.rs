@@ -5,6 +5,7 @@ use std::ops::Range;
 use gfs2_format::Geometry;
 use gfs2_format::resource_group::RindexEntry;
 
+use super::dinode_window::CreateCounts;
 use super::reservation::Reservations;
 
 /// The in-memory resource group index, sorted by address, with allocation hints.
@@ -17,6 +18,7 @@ pub(crate) struct ResourceGroups {
     /// The in-memory resource group index matches the current contents of the `rindex` file.
     is_loaded: bool,
     pub reservations: Reservations,
+    pub creates: CreateCounts,
     /// The resource group in which the last subdirectory of the root or of a `chattr +T` directory was
     /// placed.
     next_spread: usize,

@@ -2,6 +2,7 @@
 //! interleave on disk. They are only hints; an allocation that finds nothing else ignores them.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use rustc_hash::FxHashMap;
 
@@ -38,17 +39,26 @@ impl Reservations {
     /// Returns the first part of `free` that is not reserved for an inode other than `owner`. It may be
     /// empty.
     pub fn clip(&self, free: BlockRun, owner: u64) -> BlockRun {
-        let mut start = free.start;
-        // Another inode's window may start before the run and overlap it.
-        if let Some((_, (until, holder))) = self.windows.range(..=start).next_back()
-            && *holder != owner
-            && *until > start
-        {
-            start = (*until).min(free.end());
-        }
+        let start: u64 = self.skip(free.start, owner).min(free.end());
         let next = self.windows.range(start..free.end()).find(|(_, (_, holder))| *holder != owner);
         let end = next.map_or(free.end(), |(begin, _)| *begin);
         BlockRun::new(start, (end - start) as u32)
+    }
+
+    /// Returns the first block from `at` on that is not reserved for an inode other than `owner`.
+    pub fn skip(&self, mut at: u64, owner: u64) -> u64 {
+        while let Some((_, (until, holder))) = self.windows.range(..=at).next_back()
+            && *holder != owner
+            && *until > at
+        {
+            at = *until;
+        }
+        at
+    }
+
+    pub fn window(&self, owner: u64) -> Option<Range<u64>> {
+        let start: u64 = *self.owners.get(&owner)?;
+        Some(start..self.windows.get(&start)?.0)
     }
 
     /// Replaces the reservation of `owner` with as much of `wanted` as is available, or with none if its

@@ -26,7 +26,7 @@ impl Transaction<'_> {
     /// Searches resource group `group` for a free run, starting at `from` and wrapping around. Returns the
     /// first run that satisfies `request`, or else the longest one. If `all` is set, blocks reserved for
     /// other inodes count as free.
-    fn find_run(
+    pub(super) fn find_run(
         &mut self,
         group: usize,
         from: u64,
@@ -47,7 +47,11 @@ impl Transaction<'_> {
                 if best.blocks >= request.blocks {
                     return Ok(Some(best));
                 }
-                at = if run.blocks > 0 { run.end() } else { free.end() };
+                at = if run.blocks > 0 {
+                    run.end()
+                } else {
+                    self.core.rgrps.reservations.skip(free.end(), request.owner)
+                };
             }
         }
         if all {

@@ -296,7 +296,11 @@ impl Core {
     /// Drops the blocks, hints and quota records that are valid only under the glock `name`.
     pub fn invalidate_glock(&mut self, name: LockName) {
         match name.kind {
-            LockKind::ResourceGroup => self.rgrps.reset_free_run_hint(name.number),
+            LockKind::ResourceGroup => {
+                self.rgrps.reset_free_run_hint(name.number);
+                self.rgrps.reservations.remove(name.number);
+                self.rgrps.creates.forget(name.number);
+            }
             LockKind::Inode if name.number == self.system_inodes.rindex => self.rgrps.invalidate(),
             LockKind::Inode => self.rgrps.reservations.remove(name.number),
             LockKind::Quota => {

@@ -78,6 +78,18 @@ impl GlockTable {
         }
     }
 
+    /// Marks the glocks of future inodes as changing and returns them, except those that this node knows already. They
+    /// expire like those of idle inodes.
+    pub(in crate::glock) fn begin_new_inodes(&mut self, inodes: &[u64]) -> Vec<(LockName, LockMode)> {
+        let needs = inodes.iter().flat_map(|ino| LockName::of_new_inode(*ino));
+        let wanted: Vec<(LockName, LockMode)> =
+            needs.filter(|(name, _)| !self.glocks.contains_key(name)).collect();
+        self.glocks
+            .extend(wanted.iter().map(|(name, _)| (*name, Glock { is_changing: true, ..Glock::default() })));
+        self.idle_inodes.extend(inodes);
+        wanted
+    }
+
     /// Keeps a glock that the caller holds until unmount.
     pub(in crate::glock) fn pin(&mut self, name: LockName) {
         let glock: &mut Glock = self.changing(name);
