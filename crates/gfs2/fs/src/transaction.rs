@@ -152,7 +152,7 @@ impl Transaction<'_> {
     /// On a shared mount, keeps newly allocated data blocks in memory until the commit. The attempt must write all
     /// their bytes.
     pub fn buffer_new_blocks(&mut self, blocks: Range<u64>) {
-        if self.core.glocks.is_some() {
+        if self.core.glocks.is_some() && self.core.dirty_data.has_room() {
             self.buffered_blocks.extend(blocks);
         }
     }

@@ -146,7 +146,10 @@ impl FileSystem {
     /// have no holders and no dirty blocks.
     pub(super) fn invalidate_glock(&self, name: LockName) {
         let mut core: MutexGuard<'_, Core> = self.core_unchecked();
-        let was_cached: bool = core.glocks.as_mut().is_some_and(|glocks| glocks.take_cached_by_kernel(name));
+        let is_root: bool = name.number == core.root;
+        let was_cached: bool = core.glocks.as_mut().is_some_and(|glocks| {
+            glocks.take_cached_by_kernel(name) && (is_root || glocks.has_lookups(name.number))
+        });
         let dinode: Option<Dinode> = core.cached_dinode(name.number);
         core.invalidate_glock(name);
         drop(core);

@@ -96,7 +96,7 @@ pub(crate) struct GlockTable {
     /// Number of threads waiting for a glock to change, excluding the demote worker, which waits on
     /// `demote_requests`.
     waiters: u32,
-    /// Inodes that the kernel has forgotten, oldest first. It may have looked some of them up again since.
+    /// Inodes that the kernel has forgotten or may never learn of, oldest first. It may have looked some of them up since.
     idle_inodes: VecDeque<u64>,
     /// For each inode, the number of open files through which its pages may be modified by a mapping.
     mapped: FxHashMap<u64, u32>,

@@ -88,10 +88,12 @@ impl FileSystem {
     ) -> Result<(), Error> {
         // Commit the original transactions, so that the records stay valid if this process dies too.
         for transaction in records.chunk_by(|one, next| one.sequence == next.sequence) {
+            self.core()?.is_replaying = true;
             transaction.iter().try_for_each(|record| self.run(|tx| tx.apply_redo(&record.steps)))?;
             self.load_statfs(files, own)?;
             self.core()?.statfs.restore(transaction[transaction.len() - 1].statfs);
             self.commit()?;
+            self.core()?.is_replaying = false;
         }
         if records.is_empty() { self.load_statfs(files, own) } else { Ok(()) }
     }

@@ -16,6 +16,10 @@ use super::cache::Block;
 use super::data_write::{DataWrite, WriteSource};
 use crate::inode::file::ReadSegment;
 
+/// A commit writes one run of adjacent blocks at a time, while fsync(2) and other nodes wait. It is due at half this
+/// many runs, and beyond them writers go to the disk themselves, in parallel.
+const RUNS_MAX: usize = 256;
+
 /// The changes that one attempt makes to the dirty blocks.
 #[derive(Debug, Default)]
 pub(crate) struct BufferedWrites {
@@ -32,15 +36,25 @@ pub(crate) struct DirtyData {
     blocks: BTreeMap<u64, (Block, u64)>,
     /// How many of them belong to the running transaction.
     running: usize,
+    /// An upper bound on the runs that those form.
+    runs: usize,
 }
 
 impl DirtyData {
     pub(super) fn new(size: BlockSize) -> Self {
-        Self { size, blocks: BTreeMap::new(), running: 0 }
+        Self { size, blocks: BTreeMap::new(), running: 0, runs: 0 }
     }
 
     pub(super) fn running_blocks(&self) -> usize {
         self.running
+    }
+
+    pub(super) fn has_room(&self) -> bool {
+        self.runs < RUNS_MAX
+    }
+
+    pub(super) fn wants_commit(&self) -> bool {
+        self.runs >= RUNS_MAX / 2
     }
 
     /// Divides a byte range of the device into parts. A part is either within one dirty or new block, and then marked,
@@ -90,8 +104,11 @@ impl DirtyData {
     /// Adds the result of `take_from` to the running transaction, which has the number `generation`.
     pub(super) fn apply(&mut self, buffered: &BufferedWrites, generation: u64) {
         for (offset, bytes) in &buffered.parts {
+            let addr: u64 = offset >> self.size.shift();
+            let mut nearby = self.blocks.range(addr.saturating_sub(1)..=addr + 1);
+            self.runs += usize::from(nearby.all(|(_, (_, changed_in))| *changed_in != generation));
             let zeroes = || (std::iter::repeat_n(0, self.size.bytes()).collect(), 0);
-            let (block, changed_in) = self.blocks.entry(offset >> self.size.shift()).or_insert_with(zeroes);
+            let (block, changed_in) = self.blocks.entry(addr).or_insert_with(zeroes);
             self.running += usize::from(std::mem::replace(changed_in, generation) != generation);
             Arc::make_mut(block)[*offset as usize % self.size.bytes()..][..bytes.len()]
                 .copy_from_slice(bytes);
@@ -112,11 +129,27 @@ impl DirtyData {
 
     /// Returns the blocks that must be written before the running transaction is logged, sorted by address.
     pub(super) fn begin_commit(&mut self) -> Vec<(u64, Block)> {
-        self.running = 0;
+        (self.running, self.runs) = (0, 0);
         self.blocks.iter().map(|(addr, (block, _))| (*addr, Arc::clone(block))).collect()
     }
 
     pub(super) fn end_commit(&mut self, generation: u64) {
         self.blocks.retain(|_, (_, changed_in)| *changed_in > generation);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_scattered_blocks_fill_it() {
+        let has_room = |stride: u64| {
+            let mut dirty = DirtyData::new(BlockSize::new(512).unwrap());
+            let parts = (0..RUNS_MAX as u64).map(|run| (run * stride * 512, vec![1; 512])).collect();
+            dirty.apply(&BufferedWrites { parts, ..BufferedWrites::default() }, 1);
+            dirty.has_room()
+        };
+        assert_eq!([1, 2].map(has_room), [true, false]);
     }
 }

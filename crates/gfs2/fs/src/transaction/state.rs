@@ -57,6 +57,8 @@ pub(crate) struct Core {
     pub glocks: Option<GlockTable>,
     /// The inode number of the root directory.
     pub root: u64,
+    /// A redo log is being replayed. A commit of only part of a transaction would make its other records look obsolete.
+    pub is_replaying: bool,
     budget: Budget,
     pub(super) cache: BufferCache,
     pub(super) dirty_data: DirtyData,
@@ -87,6 +89,7 @@ impl Core {
             system_inodes: SystemInodes::default(),
             glocks: None,
             root: 0,
+            is_replaying: false,
             attempts: 0,
         }
     }
@@ -160,6 +163,7 @@ impl Core {
         let fills_redo: bool = self.redo.as_ref().is_some_and(RedoLog::is_half_full);
         self.log.as_ref().is_some_and(|log| {
             log.wants_commit(&self.geometry)
+                || self.dirty_data.wants_commit()
                 || fills_redo && log.is_dirty()
                 || self.running_blocks() > self.budget.commit_above()
         })
@@ -183,7 +187,7 @@ impl Core {
 
     /// Returns whether a commit or a checkpoint is due.
     pub fn is_due(&self) -> bool {
-        self.wants_commit() || self.wants_checkpoint()
+        !self.is_replaying && (self.wants_commit() || self.wants_checkpoint())
     }
 
     /// Modifies a block of one of this node's system files, such as `statfs_change`, during a journal commit

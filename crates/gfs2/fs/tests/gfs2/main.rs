@@ -9,6 +9,7 @@ mod manifest;
 mod memory;
 mod model;
 mod operations;
+mod parallel_io;
 mod shared;
 
 use std::path::Path;

@@ -1,5 +1,6 @@
 //! Tests of several nodes sharing one disk, as threads with an in-process lock manager.
 
+mod costs;
 mod failing_device;
 mod kernel_peer;
 mod lock_manager;
@@ -14,7 +15,7 @@ use self::failing_device::{DiskPath, FailingDevice};
 use self::lock_manager::{LOCKSPACE, LockManager};
 use self::restart::{
     a_freeze_survives_a_restart_of_either_node, a_restarted_daemon_recovers_a_node_that_failed_meanwhile,
-    uncommitted_operations_survive_a_restart,
+    dirty_data_survives_a_restart, uncommitted_operations_survive_a_restart,
 };
 use block::Device;
 use gfs2_fs::{
@@ -39,6 +40,7 @@ macro_rules! with_both_protocols {
 }
 
 with_both_protocols!(
+    dirty_data_survives_a_restart,
     uncommitted_operations_survive_a_restart,
     a_restarted_daemon_recovers_a_node_that_failed_meanwhile,
     a_freeze_survives_a_restart_of_either_node,

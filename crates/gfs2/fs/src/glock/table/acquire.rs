@@ -63,6 +63,10 @@ impl GlockTable {
         now: Instant,
         waited: Duration,
     ) {
+        if name.kind == LockKind::Iopen && granted == Some(LockMode::Shared) {
+            // No FORGET follows if the kernel never learns of the inode.
+            self.idle_inodes.push_back(name.number);
+        }
         let is_requested: bool = name.kind == LockKind::Inode && self.demote_requests.contains_key(&name);
         let glock: &mut Glock = self.changing(name);
         (glock.mode, glock.is_changing) = (granted, false);
@@ -165,6 +169,17 @@ impl GlockTable {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_glocks_of_inodes_that_were_only_prefetched_expire() {
+        let (mut table, now, mode) = (GlockTable::default(), Instant::now(), LockMode::Shared);
+        for name in (0..super::super::IDLE_INODES_MAX as u64 + 5).map(LockName::iopen) {
+            table.try_hold(name, mode, false);
+            table.finish_promote(name, mode, Some(mode), now, Duration::ZERO);
+            table.release_holders(name, 1);
+        }
+        assert_eq!(table.plan_demotions(now).demotions.len(), 5);
+    }
 
     #[test]
     fn a_refused_conversion_does_not_delay_the_release() {

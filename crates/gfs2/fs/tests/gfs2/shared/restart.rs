@@ -263,3 +263,33 @@ fn a_lost_append_does_not_return_when_the_file_is_extended() {
         assert!(survivor.content(file)[5000..] == [0; 13000]);
     }
 }
+
+/// Small writes stay in memory, and large ones overlap them.
+pub fn dirty_data_survives_a_restart(has_kernel_peers: bool) {
+    let mut first = Supervised::mount(has_kernel_peers);
+    let ino = first.node.make(first.node.root, "file", FileType::Regular).unwrap().ino;
+    let (mut expected, mut random) = (Vec::new(), 1_usize);
+    let mut below = |bound: usize| {
+        random = random * 48271 % 0x7fff_ffff;
+        random % bound
+    };
+    for step in 1..=250_u8 {
+        let (offset, len) = (below(expected.len() + 9000), [1, 700, 4096, 9000, 70_000][below(5)]);
+        first.node.fs.write(ino, offset as u64, &vec![step; len]).unwrap();
+        expected.resize(expected.len().max(offset + len), 0);
+        expected[offset..offset + len].fill(step);
+        match below(20) {
+            0 => first.restart(),
+            1 => first.node.fs.sync().unwrap(),
+            2..8 => {
+                expected.truncate(below(20_000));
+                first.node.fs.resize(ino, expected.len() as u64).unwrap();
+            }
+            _ => {}
+        }
+        assert!(first.node.content(ino) == expected, "step {step}");
+    }
+    let second = Node::mount(&first.manager, &first.disk, 2);
+    assert!(second.content(ino) == expected);
+    close_and_fsck(&first.disk, [first.node, second]);
+}
