@@ -87,7 +87,7 @@ impl DentryNames {
     }
 
     /// Records that the kernel is told that `name` in `dir` is `node`. Node 0 is a negative entry.
-    pub fn add_lookup(&self, dir: u64, name: &OsStr, node: u64) {
+    fn add_lookup(&self, dir: u64, name: &OsStr, node: u64) {
         if node != 0 {
             let mut state: MutexGuard<'_, State> = self.state();
             state.insert((dir, name.to_owned()), node);

@@ -30,8 +30,9 @@ use supervisor::mount::Traffic;
 use crate::attributes::{CACHE_TIMEOUT, attr, decode_device};
 use crate::dentry_names::DentryNames;
 use crate::handover_table::HandoverTable;
-use crate::kernel_cache::can_expire_dentries;
+use crate::kernel_cache::may_cache_dentries;
 use crate::low_space::LowSpace;
+use crate::options::MountRequest;
 use crate::{attributes, caller, privileges};
 
 type Outcome = Result<Answer, Errno>;
@@ -94,13 +95,13 @@ impl Handler {
         mounted: Mounted,
         low_space: LowSpace,
         notifier: Notifier<Arc<Device>>,
-        flags: MountFlags,
+        request: &MountRequest,
     ) -> Result<Self, Error> {
         let Mounted { fs, completed, shared, is_restartable } = mounted;
         let (root, statistics) = (fs.root()?, fs.statfs()?);
-        let flags = AtomicU32::new(flags.bits());
+        let flags = AtomicU32::new(request.flags.bits());
         let is_shared: bool = shared.is_some();
-        let caches_dentries: bool = !is_shared || can_expire_dentries(&notifier);
+        let caches_dentries: bool = !is_shared || may_cache_dentries(&notifier, request);
         Ok(Self {
             fs,
             low_space,
@@ -160,13 +161,7 @@ impl Handler {
 
     fn entry(&self, inode: &Attributes) -> EntryOut {
         let entry = attributes::entry(inode, self.root, self.block_bytes, self.cache_timeout());
-        // Expiring a directory's dentry would unmount anything mounted on it, so never cache one.
-        let may_be_mounted_on = inode.file_type() == Some(FileType::Directory);
-        if self.is_shared && (may_be_mounted_on || !self.caches_dentries) {
-            entry.looked_up_each_time()
-        } else {
-            entry
-        }
+        if self.caches_dentries { entry } else { entry.looked_up_each_time() }
     }
 
     /// Builds an entry reply and counts it as one kernel lookup of the inode.
@@ -342,7 +337,8 @@ impl Handler {
             Operation::Readdirplus(read) => self.list(ino, read, true),
             Operation::Write(write, bytes) => {
                 self.drop_privileges(ino, write).map_err(errno_of)?;
-                let done = self.fs.write(ino, write.offset, bytes);
+                let done =
+                    self.fs.write(ino, write.offset, bytes).and_then(|()| self.sync_if_requested(write));
                 self.low_space.written(&self.fs, request.node, ino, write, &done);
                 done.map(|()| Answer::Written(write.size)).map_err(errno_of)
             }

@@ -8,25 +8,31 @@ use threads::ThreadPool;
 
 use crate::attributes::node_id;
 use crate::dentry_names::{Dentry, DentryNames};
+use crate::options::MountRequest;
 
 /// Sends the FUSE notifications that drop cached attributes, dentries and pages before a glock is released.
 pub struct KernelCache {
     notifier: Notifier<Arc<Device>>,
     root: u64,
     names: Arc<DentryNames>,
-    can_expire_dentries: bool,
+    caches_dentries: bool,
 }
 
 impl KernelCache {
-    pub fn new(notifier: Notifier<Arc<Device>>, root: u64, names: Arc<DentryNames>) -> Self {
-        Self { can_expire_dentries: can_expire_dentries(&notifier), notifier, root, names }
+    pub fn new(
+        notifier: Notifier<Arc<Device>>,
+        root: u64,
+        names: Arc<DentryNames>,
+        request: &MountRequest,
+    ) -> Self {
+        Self { caches_dentries: may_cache_dentries(&notifier, request), notifier, root, names }
     }
 }
 
-/// Returns whether the kernel supports expiring all dentries (FUSE 7.44), by doing so. Otherwise it must not cache
-/// them.
-pub fn can_expire_dentries(notifier: &Notifier<Arc<Device>>) -> bool {
-    notifier.expire_all().is_ok()
+/// Returns whether the kernel may cache the dentries of a shared mount. It must be able to expire them all (FUSE 7.44),
+/// which this function tries. That also detaches whatever is mounted on any of them, even on one without a timeout.
+pub fn may_cache_dentries(notifier: &Notifier<Arc<Device>>, request: &MountRequest) -> bool {
+    !request.has_submounts && notifier.expire_all().is_ok()
 }
 
 /// Runs a notification that may wait for the replies to other requests, or for other notifications.
@@ -40,7 +46,7 @@ impl CacheInvalidator for KernelCache {
         // Neither notification takes a kernel lock that a pending request may hold. They fail only after
         // unmount.
         let _ = self.notifier.invalidate_inode(node_id(ino, self.root), -1, 0);
-        if is_directory && self.can_expire_dentries {
+        if is_directory && self.caches_dentries {
             let _ = self.notifier.expire_all();
         }
     }

@@ -54,6 +54,8 @@ pub struct MountRequest {
     pub over_io_uring: bool,
     /// flock(2) and POSIX locks apply only on this node (`localflocks`).
     pub has_local_locks: bool,
+    /// Other file systems will be mounted on this one (`submounts`).
+    pub has_submounts: bool,
     /// `lockproto=lock_dlm` was given, which overrides the superblock.
     pub is_shared: bool,
     /// Overrides the superblock's lock table name (`locktable=`).
@@ -79,7 +81,7 @@ pub enum RemountError {
     Option(mount_options::Mistake),
     /// The given options would change a setting that is fixed at mount time.
     #[error(
-        "cannot remount with `{0}`: journal, locks, labels, memory and io_uring cannot be changed while the file system is mounted"
+        "cannot remount with `{0}`: journal, locks, labels, memory, submounts and io_uring cannot be changed while the file system is mounted"
     )]
     Fixed(String),
 }
@@ -102,6 +104,7 @@ impl MountRequest {
             exits_on_withdraw: false,
             over_io_uring: false,
             has_local_locks: false,
+            has_submounts: false,
             is_shared: false,
             lock_table: None,
             waits_for_quorum: true,
@@ -133,7 +136,7 @@ impl MountRequest {
         }
         let fixed = |request: &Self| {
             let Options { spectator, is_nolock, jid, memory_bytes, .. } = request.options;
-            (spectator, is_nolock, jid, memory_bytes, request.over_io_uring)
+            (spectator, is_nolock, jid, memory_bytes, request.over_io_uring, request.has_submounts)
         };
         if fixed(&wanted) != fixed(self) || wanted.labels != self.labels {
             return Err(RemountError::Fixed(options.to_owned()));
@@ -211,6 +214,7 @@ impl MountRequest {
             Setting::Journal(jid) => self.options.jid = jid,
             Setting::OverIoUring => self.over_io_uring = true,
             Setting::LocalLocks => self.has_local_locks = true,
+            Setting::Submounts => self.has_submounts = true,
             Setting::Shared(is_shared) => (self.options.is_nolock, self.is_shared) = (!is_shared, is_shared),
             Setting::LockTable(table) => self.lock_table = Some(table),
             Setting::MemoryBytes(bytes) => self.options.memory_bytes = bytes,

@@ -178,6 +178,7 @@ fn serve(request: &MountRequest, caller: &str) -> Result<(), WorkerError> {
         (Some(_), Some(((locks, server), supervisor))) => shared::resume(
             device,
             &options,
+            &request,
             locks,
             redo.ok_or(WorkerError::NotRestartable)?,
             server,
@@ -214,6 +215,7 @@ fn serve(request: &MountRequest, caller: &str) -> Result<(), WorkerError> {
                     server.notifier(),
                     mounted.fs.root()?,
                     Arc::clone(&state.names),
+                    &request,
                 ));
             }
             server
@@ -236,7 +238,7 @@ fn serve(request: &MountRequest, caller: &str) -> Result<(), WorkerError> {
     low_space.set_enforces_quotas(request.options.quota.is_enforced());
     let signals = Signals::new([SIGTERM, SIGINT]).map_err(system("cannot install signal handlers"))?;
     let no_signals = signals.handle();
-    let handler = Handler::new(mounted, low_space, notifier.clone(), request.flags)?;
+    let handler = Handler::new(mounted, low_space, notifier.clone(), &request)?;
     let handler = Arc::new(handler);
     let registration = crate::report::serve(&handler, &request, shared);
     notify_helper(READY);

@@ -21,6 +21,8 @@ pub enum Setting {
     OverIoUring,
     /// `localflocks`: keep flock(2) and fcntl(2) locks local to this node.
     LocalLocks,
+    /// `submounts`: other file systems will be mounted on this one.
+    Submounts,
     /// `lockproto=`: true for `lock_dlm`, false for `lock_nolock`.
     Shared(bool),
     /// `locktable=`: overrides the superblock's `CLUSTER:NAME`.
@@ -104,6 +106,12 @@ pub static TABLE: Table<Setting> = Table::new(&[
         "Use FUSE over io_uring, which is faster; the mount then does not survive its daemon. Needs \
          /sys/module/fuse/parameters/enable_uring",
         |_| own(Setting::OverIoUring),
+    ),
+    Row::implemented(
+        "submounts",
+        "Keep what is mounted below a shared mount when another node takes a lock. The kernel then caches no \
+         names, which is slower. A single-node mount always keeps it",
+        |_| own(Setting::Submounts),
     ),
     Row::implemented("localflocks", "Keep flock(2) and fcntl(2) locks local to this node", |_| {
         own(Setting::LocalLocks)

@@ -5,6 +5,7 @@ mod faults;
 mod stage;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::process::Command;
 
 use history::Kind;
 
@@ -76,6 +77,8 @@ const SCENARIOS: &[Scenario<Reusable>] = &[
     together!("names", true, 2, &[Kind::Names]),
     together!("listing", false, 2, &[Kind::Listing]),
     together!("locks", true, 2, &[Kind::Locks]),
+    Scenario { name: "submounts", quick: true, needs: NEEDS, run: submounts },
+    Scenario { name: "synchronous-writes", quick: true, needs: NEEDS, run: synchronous_writes },
     together!("two-nodes", false, 2, ALL),
     breaks!("power-cut-of-one-of-two", false, 2),
     breaks!("hung-server-of-two", false, 2),
@@ -115,6 +118,45 @@ const SCENARIOS: &[Scenario<Reusable>] = &[
 /// Runs the selected scenarios of the `gfs2-shared` suite, and returns whether all passed.
 pub fn run(selection: &Selection) -> anyhow::Result<bool> {
     scenario::run(SCENARIOS, selection, || Ok(Reusable::default()))
+}
+
+fn formatted_pair(left: &mut Reusable) -> anyhow::Result<Stage> {
+    let plan: TestPlan = TestPlan { nodes: 2, kinds: &[], fault: &NOTHING };
+    let stage: Stage =
+        left.stage.take().filter(|stage| stage.is_for(&plan)).unwrap_or_else(|| Stage::up(&plan));
+    stage.format(8).map(|()| stage)
+}
+
+/// The data of a small file lies in its dinode, so only a commit brings it to the disk.
+fn synchronous_writes(left: &mut Reusable) -> anyhow::Result<()> {
+    let stage: Stage = formatted_pair(left)?;
+    for (options, flag) in [("rw", "dsync"), ("rw", "sync"), ("sync", "append")] {
+        stage.mount_with(0, options);
+        let text: String = format!("written with {options} and {flag}");
+        stage.lab.inside("a", &format!("echo {text} | dd of=/clustered/{flag} oflag={flag}"));
+        let is_durable: bool =
+            Command::new("grep").args(["-qF", &text]).arg(stage.disk()).status()?.success();
+        stage.unmount(0);
+        anyhow::ensure!(is_durable, "what was {text} is not on the disk");
+    }
+    left.stage = Some(stage);
+    Ok(())
+}
+
+/// Another node's renames are seen at once, of directories too, and with `-o submounts` they detach no mount.
+fn submounts(left: &mut Reusable) -> anyhow::Result<()> {
+    let stage: Stage = formatted_pair(left)?;
+    stage.mount_with(0, "submounts");
+    stage.mount(1);
+    let on = |server: &str, script: &str| stage.lab.inside(server, &format!("cd /clustered && {script}"));
+    on("a", "mkdir -p point old/inner && mount -t tmpfs below point");
+    on("b", "ls -lR && test -d old/inner && test ! -e new && touch file");
+    on("a", "mv old new");
+    on("b", "test -d new/inner && test ! -e old");
+    on("a", "test -e file && mountpoint point && umount point");
+    [0, 1].iter().for_each(|node| stage.unmount(*node));
+    left.stage = Some(stage);
+    Ok(())
 }
 
 /// Runs one shared GFS2 test on the cluster in `left`, or on a new one if that does not suit the plan. The

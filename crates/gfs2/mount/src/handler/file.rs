@@ -80,7 +80,9 @@ impl Handler {
         let Operation::Write(write, bytes) = request.operation else { return };
         let (node, ino, number): (u64, u64, u64) =
             (request.node, self.ino(request.node), request.unique.number());
-        let written: Result<u64, Error> = self.write_once(ino, write, bytes, number, handover);
+        let written: Result<u64, Error> = self
+            .write_once(ino, write, bytes, number, handover)
+            .and_then(|offset| self.sync_if_requested(write).map(|()| offset));
         let (size, is_from_cache) = (write.size, write.write_flags & fuse::abi::WRITE_CACHE != 0);
         match written {
             Ok(offset) if !is_from_cache && self.fs.has_cached_pages(ino) => {
@@ -117,6 +119,12 @@ impl Handler {
         // An append ignores the kernel's offset: another node may have extended the file since.
         let offset: Option<u64> = (write.flags & libc::O_APPEND as u32 == 0).then_some(write.offset);
         for_request(number, || self.fs.write_once((number, handover), ino, offset, bytes))
+    }
+
+    /// The kernel sends no FSYNC after a synchronous write that bypasses its page cache. It marks the write with
+    /// `O_DSYNC`, also for `O_SYNC`, `RWF_DSYNC` and `-o sync`.
+    pub(super) fn sync_if_requested(&self, write: &WriteIn) -> Result<(), Error> {
+        if write.flags & libc::O_DSYNC as u32 == 0 { Ok(()) } else { self.fs.sync() }
     }
 
     pub(super) fn drop_privileges(&self, ino: u64, write: &WriteIn) -> Result<(), Error> {

@@ -8,7 +8,6 @@ use fuse::{Answer, Directory, Entry, Errno, Request};
 use gfs2_fs::{Attributes, Error, FileType, NewInode, RenameMode};
 
 use super::{Handler, Outcome, errno_of};
-use crate::attributes::node_id;
 
 /// Number of directory entries fetched per batch: more than fit, with attributes, into a one-page READDIRPLUS
 /// reply.
@@ -117,14 +116,13 @@ impl Handler {
                     kind: u32::from(name.kind),
                     name: OsStr::from_bytes(&name.name),
                 };
-                let known = inode.as_ref().map_or_else(EntryOut::default, |inode| self.entry(inode));
+                // The kernel stamps these dentries with its epoch only after the reply, so they could outlive the
+                // directory's glock. On a shared mount, READDIRPLUS therefore only prefetches the inodes.
+                let inode: Option<&Attributes> = inode.as_ref().filter(|_| !self.is_shared);
+                let known = inode.map_or_else(EntryOut::default, |inode| self.entry(inode));
                 let fits = if with_attributes { out.push_plus(&known, &entry) } else { out.push(&entry) };
                 if !fits {
                     return Ok(Answer::Bytes(out.into_bytes()));
-                }
-                inode.iter().for_each(|inode| self.fs.inc_lookup_count(inode.ino));
-                if let Some(shared) = &self.shared {
-                    shared.names.add_lookup(node_id(dir, self.root), entry.name, known.nodeid);
                 }
             }
             if self.is_shared {

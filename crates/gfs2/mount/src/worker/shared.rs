@@ -20,6 +20,7 @@ use crate::dlm::{self, DlmSocket};
 use crate::handler::{Mounted, SharedState};
 use crate::handover_table::HandoverTable;
 use crate::kernel_cache::KernelCache;
+use crate::options::MountRequest;
 
 /// The name under which the supervisor keeps the token with which the next worker takes over the locks, the
 /// `HandoverTable`, and the connection that keeps the locks alive until then.
@@ -67,6 +68,7 @@ pub(super) fn open(
 pub(super) fn resume(
     device: Box<dyn Device>,
     options: &Options,
+    request: &MountRequest,
     record: HandoverRecord,
     redo: RedoLog,
     server: &Server,
@@ -104,7 +106,7 @@ pub(super) fn resume(
         mappings: handover.entries().into_iter().filter_map(mapped_inode).collect(),
     };
     let names: Arc<DentryNames> = Arc::default();
-    let kernel = |root: u64| KernelCache::new(server.notifier(), root, Arc::clone(&names));
+    let kernel = |root: u64| KernelCache::new(server.notifier(), root, Arc::clone(&names), request);
     let (fs, completed) = FileSystem::resume_shared(device, options, Arc::clone(&dlm), inheritance, kernel)?;
     Ok(Mounted { fs, completed, shared: Some(SharedState { dlm, handover, names }), is_restartable: true })
 }
