@@ -159,16 +159,17 @@ fn stop(resource: &str) -> u8 {
     SUCCESS
 }
 
+/// The cluster's name for this node.
 fn own_name() -> String {
-    rustix::system::uname().nodename().to_string_lossy().into_owned()
+    std::env::var("OCF_RESKEY_CRM_meta_on_node")
+        .unwrap_or_else(|_| rustix::system::uname().nodename().to_string_lossy().into_owned())
 }
 
-/// The names of the resource's other hosts in drbd.conf.
-fn peers(resource: &str) -> Vec<String> {
+/// The names of the resource's hosts in drbd.conf.
+fn hosts(resource: &str) -> Vec<String> {
     let config = drbd_conf::load_default(None).ok();
     let hosts = config.as_ref().and_then(|config| Some(&config.resource(resource)?.hosts));
-    let names = hosts.into_iter().flatten().flat_map(|host| &host.names).map(|name| name.text.clone());
-    names.filter(|name| *name != own_name()).collect()
+    hosts.into_iter().flatten().flat_map(|host| &host.names).map(|name| name.text.clone()).collect()
 }
 
 /// Whether the cluster manager reports that none of the resource's peers is active. That is reliable, because
@@ -179,7 +180,14 @@ fn is_alone(resource: &str) -> bool {
     let from_pacemaker =
         || Some(meta("notify_active_uname")? + " " + &meta("notify_start_uname").unwrap_or_default());
     let Some(present) = meta("members").or_else(from_pacemaker) else { return false };
-    !peers(resource).iter().any(|peer| present.split_whitespace().any(|node| node == peer))
+    has_no_peer(&present, &own_name(), &hosts(resource))
+}
+
+/// Whether none of the cluster's nodes in `present` can be a peer of its node `own`.
+fn has_no_peer(present: &str, own: &str, hosts: &[String]) -> bool {
+    let is_host = |node: &str| hosts.iter().any(|host| host == node);
+    // With `floating` sections, or if the cluster has names of its own, any other node may be the peer.
+    present.split_whitespace().all(|node| node == own || is_host(own) && !is_host(node))
 }
 
 fn promote(resource: &str) -> u8 {
@@ -202,7 +210,9 @@ fn notify(resource: &str) -> u8 {
     let is_about = |operation: &str, node: &str| {
         notify_variable(&format!("{operation}_uname")).split_whitespace().any(|other| other == node)
     };
-    let is_about_peer = |operation: &str| peers(resource).iter().any(|peer| is_about(operation, peer));
+    let is_about_peer = |operation: &str| {
+        !has_no_peer(&notify_variable(&format!("{operation}_uname")), &own_name(), &hosts(resource))
+    };
     let what = (notify_variable("type"), notify_variable("operation"));
     // Two primaries that connected have gone StandAlone. The restarted peer is now Secondary, so reconnect.
     let is_standalone =
@@ -242,4 +252,19 @@ fn demote(resource: &str) -> u8 {
     run_drbdadm(&["secondary", resource])
         .err()
         .unwrap_or_else(|| success_if(monitor(resource), |status| status == SUCCESS))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::has_no_peer;
+
+    #[test]
+    fn a_node_with_another_name_in_the_cluster_may_be_the_peer() {
+        let hosts = ["a", "b"].map(str::to_owned);
+        assert!(has_no_peer("a witness", "a", &hosts) && !has_no_peer("a b", "a", &hosts));
+        assert!(
+            has_no_peer("a-ring0", "a-ring0", &hosts) && !has_no_peer("a-ring0 b-ring0", "a-ring0", &hosts)
+        );
+        assert!(!has_no_peer("a b", "a", &[]));
+    }
 }
