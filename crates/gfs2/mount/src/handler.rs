@@ -219,7 +219,24 @@ impl Handler {
         if let (Some(shared), Ok(answer)) = (&self.shared, &outcome) {
             shared.names.observe(&request, answer);
         }
+        if outcome.is_ok()
+            && self.is_synchronous(&request.operation)
+            && let Err(why) = self.fs.sync()
+        {
+            return call.answer(Err(why.errno()));
+        }
         call.answer(outcome);
+    }
+
+    /// Whether `-o sync` or `-o dirsync` demands a commit before the reply. The kernel sends no FSYNC for metadata.
+    fn is_synchronous(&self, operation: &Operation<'_>) -> bool {
+        match operation {
+            Operation::Setattr(_) | Operation::Fallocate(_) => self.flags().contains(MountFlags::SYNCHRONOUS),
+            other => {
+                is_non_idempotent(other)
+                    && self.flags().intersects(MountFlags::SYNCHRONOUS | MountFlags::DIRSYNC)
+            }
+        }
     }
 
     /// Answers the GETATTR requests deferred by `LowSpace`, each after writing back the file's dirty pages.

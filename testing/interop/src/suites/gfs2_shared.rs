@@ -130,14 +130,20 @@ fn formatted_pair(left: &mut Reusable) -> anyhow::Result<Stage> {
 /// The data of a small file lies in its dinode, so only a commit brings it to the disk.
 fn synchronous_writes(left: &mut Reusable) -> anyhow::Result<()> {
     let stage: Stage = formatted_pair(left)?;
-    for (options, flag) in [("rw", "dsync"), ("rw", "sync"), ("sync", "append")] {
+    let cases: [(&str, &str); 4] = [
+        ("rw", "echo $text | dd of=a oflag=dsync"),
+        ("rw", "echo $text | dd of=b oflag=sync"),
+        ("sync", "echo $text >c"),
+        ("dirsync", "mkdir $text"),
+    ];
+    for (number, (options, script)) in cases.into_iter().enumerate() {
         stage.mount_with(0, options);
-        let text: String = format!("written with {options} and {flag}");
-        stage.lab.inside("a", &format!("echo {text} | dd of=/clustered/{flag} oflag={flag}"));
+        let text: String = format!("synchronous-{number}");
+        stage.lab.inside("a", &format!("cd /clustered && text={text} && {script}"));
         let is_durable: bool =
             Command::new("grep").args(["-qF", &text]).arg(stage.disk()).status()?.success();
         stage.unmount(0);
-        anyhow::ensure!(is_durable, "what was {text} is not on the disk");
+        anyhow::ensure!(is_durable, "with -o {options}, `{script}` did not reach the disk");
     }
     left.stage = Some(stage);
     Ok(())
