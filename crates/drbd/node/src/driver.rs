@@ -261,7 +261,12 @@ impl<P: Ports> Driver<P> {
 
     fn execute(&mut self, action: Action) {
         match action {
-            Action::Read { tag, volume, range } => {
+            Action::Read { tag, volume, range, into } => {
+                if into.is_some_and(|request| {
+                    self.ports.read_into_request(volume, DiskToken::data(tag), request, range)
+                }) {
+                    return;
+                }
                 let buffer = Buffer::new(range.bytes() as usize);
                 let op = DiskOp::Read { offset: range.byte_offset(), buffer };
                 self.ports.submit_disk_op(volume, Area::Data, DiskToken::data(tag), op);

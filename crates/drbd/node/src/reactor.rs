@@ -8,6 +8,7 @@ mod disk;
 #[cfg(test)]
 mod tests;
 mod uring;
+mod zero_copy;
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
@@ -21,11 +22,13 @@ use drbd_engine::event::IoFault;
 use rustix::event::epoll::{self, CreateFlags, EventData, EventFlags};
 use rustix::event::{EventfdFlags, Timespec, eventfd};
 use rustix::io::Errno;
+use units::SectorRange;
 
 use crate::driver::{DiskOp, DiskToken};
 pub use disk::Disk;
 use disk::Transfer;
 use uring::Uring;
+use zero_copy::{Progress, ZeroCopyRead};
 
 /// Maximum number of ready descriptors reported by one wait. The rest are reported by the next.
 const EVENTS_PER_TURN: usize = 64;
@@ -76,6 +79,7 @@ type CallResult = (usize, io::Result<usize>);
 enum Entry {
     Free { next: Option<usize> },
     Disk { token: DiskToken, disk: Rc<Disk>, op: DiskOp, done_bytes: usize },
+    ZeroCopy { token: DiskToken, disk: Rc<Disk>, read: ZeroCopyRead },
 }
 
 /// The channel through which disk threads deliver results and wake the reactor.
@@ -177,7 +181,32 @@ impl Reactor {
         self.issue(index);
     }
 
+    /// Starts a read into `pages`, or returns false if that is impossible or would be slower. Its completion has a
+    /// buffer only if the pages could not be used after all.
+    pub fn read_into(
+        &mut self,
+        token: DiskToken,
+        disk: &Rc<Disk>,
+        range: SectorRange,
+        pages: ublk::Pages,
+    ) -> bool {
+        if self.uring.is_none() || range.bytes() < zero_copy::BYTES_MIN {
+            return false;
+        }
+        let index: usize = self.insert(Entry::ZeroCopy {
+            token,
+            disk: Rc::clone(disk),
+            read: ZeroCopyRead::new(pages, range),
+        });
+        self.issue(index);
+        true
+    }
+
     fn issue(&mut self, index: usize) {
+        if let (Entry::ZeroCopy { disk, read, .. }, Some(uring)) = (&self.entries[index], &mut self.uring) {
+            // The kernel refuses a slot beyond the table.
+            return uring.queue(index, read.command(disk.as_fd(), u16::try_from(index).unwrap_or(u16::MAX)));
+        }
         let Entry::Disk { disk, op, done_bytes, .. } = &mut self.entries[index] else { return };
         let ended = || {
             let results: ResultSender = self.results.clone();
@@ -286,6 +315,20 @@ impl Reactor {
     /// Handles the result of the system call for the disk operation at `index`. Returns `None` if the call
     /// was interrupted or partial and has been reissued.
     fn completed(&mut self, index: usize, result: io::Result<usize>) -> Option<Completion> {
+        if let Entry::ZeroCopy { token, ref disk, ref mut read } = self.entries[index] {
+            match read.advance(result) {
+                Progress::Continue => {}
+                Progress::Retry(op) => {
+                    self.entries[index] = Entry::Disk { token, disk: Rc::clone(disk), op, done_bytes: 0 }
+                }
+                Progress::Filled => {
+                    self.remove(index);
+                    return Some(Completion::Disk { token, outcome: Ok(None) });
+                }
+            }
+            self.issue(index);
+            return None;
+        }
         let Entry::Disk { op, done_bytes, .. } = &mut self.entries[index] else { return None };
         let total_bytes: usize = match op {
             DiskOp::Read { buffer, .. } => buffer.len(),

@@ -1,6 +1,7 @@
 //! The thread of one resource: a single event loop for its frontends, engine, disks and peer connection.
 
 mod commands;
+mod lent_pages;
 mod network;
 mod ports;
 mod requests;
@@ -88,6 +89,7 @@ struct SystemPorts {
     resizers: HashMap<u16, Resizer>,
     requests: FxHashMap<IoRequestId, RequestOrigin>,
     request_counter: u64,
+    lent_pages: lent_pages::LentPages,
     pending_commands: HashMap<CommandId, Sender<Outcome>>,
     command_counter: u64,
     /// Disk operations that completed without I/O. They are reported in the next loop iteration, to avoid
@@ -187,6 +189,7 @@ impl ResourceThread {
             resizers: HashMap::new(),
             requests: FxHashMap::default(),
             request_counter: 0,
+            lent_pages: lent_pages::LentPages::default(),
             pending_commands: HashMap::new(),
             command_counter: 0,
             immediate_completions: VecDeque::new(),
@@ -230,7 +233,10 @@ impl ResourceThread {
             }
             for completion in completions.drain(..) {
                 match completion {
-                    Completion::Disk { token, outcome } => self.driver.disk_done(token, outcome),
+                    Completion::Disk { token, outcome } => {
+                        self.driver.ports.take_back_pages(token);
+                        self.driver.disk_done(token, outcome);
+                    }
                     Completion::Ready(key) => self.ready(key),
                 }
             }

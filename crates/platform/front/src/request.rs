@@ -93,8 +93,14 @@ pub trait Frontend: AsFd {
     /// Only if the whole frontend has failed. An invalid request is answered with an error to its client.
     fn poll(&mut self, requests: &mut Vec<Request>) -> io::Result<()>;
 
-    /// Completes a request. For a successful read, the buffer must hold the whole range.
+    /// Completes a request. For a successful read, the buffer must hold the whole range, unless the request's
+    /// [`pages`](Self::pages) have been filled.
     fn complete(&mut self, id: RequestId, outcome: Result<Option<Buffer>, Fault>);
+
+    /// The client's memory for a read, if a disk can fill it without a copy.
+    fn pages(&self, _id: RequestId) -> Option<ublk::Pages> {
+        None
+    }
 
     /// Sends the replies that [`complete`](Self::complete) has queued. Call it once per batch, before
     /// waiting.

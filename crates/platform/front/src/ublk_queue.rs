@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use block::Buffer;
 use rustix::io::Errno;
-use ublk::{Device, Operation, Queue, Tag};
+use ublk::{Device, Operation, Pages, Queue, Tag};
 
 use crate::batch::Batch;
 use crate::extent::{BadExtent, sectors};
@@ -87,6 +87,10 @@ impl Frontend for UblkQueue {
             Some(tag) => self.queue.complete(tag, outcome.map_err(Errno::from)),
             None => tracing::error!(?id, "completion for a request that is not in flight"),
         }
+    }
+
+    fn pages(&self, id: RequestId) -> Option<Pages> {
+        self.in_flight.get(id).map(|tag| self.queue.pages(tag))
     }
 
     fn send_replies(&mut self) {

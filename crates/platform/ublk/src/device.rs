@@ -74,10 +74,12 @@ pub fn check_support() -> io::Result<()> {
             format!("{CONTROL}: {error}; it needs the module ublk_drv, and io_uring"),
         )
     })?;
+    check_features("this kernel's ublk", offered)
+}
+
+fn check_features(subject: &str, offered: u64) -> io::Result<()> {
     match abi::FEATURES.iter().find(|(_, bit)| offered & bit == 0) {
-        Some((name, _)) => {
-            Err(io::Error::new(io::ErrorKind::Unsupported, format!("this kernel's ublk lacks {name}")))
-        }
+        Some((name, _)) => Err(io::Error::new(io::ErrorKind::Unsupported, format!("{subject} lacks {name}"))),
         None => Ok(()),
     }
 }
@@ -190,9 +192,11 @@ impl Device {
     /// # Errors
     /// EBUSY until the kernel has released the previous server's queue; ENODEV if that server stopped the device.
     pub fn begin_recovery(self) -> io::Result<()> {
-        if self.info()?.state == abi::STATE_DEAD {
+        let info: DeviceInfo = self.info()?;
+        if info.state == abi::STATE_DEAD {
             return Err(Errno::NODEV.into());
         }
+        check_features("the inherited ublk device", info.flags)?;
         self.run(abi::START_USER_RECOVERY, 0, ())
     }
 

@@ -37,6 +37,7 @@ const fn scenario(name: &'static str, run: fn(&mut Stage) -> anyhow::Result<()>)
 
 const SCENARIOS: &[Scenario<Stage>] = &[
     Scenario { quick: true, ..scenario("data", |stage| stage.play("data")) },
+    scenario("zero-copy", |stage| stage.play("zero_copy")),
     scenario("roles", |stage| stage.play("roles")),
     Scenario { quick: true, ..scenario("worker-restarts", |stage| stage.play("worker_restarts")) },
     scenario("daemon-lost", |stage| stage.play("daemon_lost")),
@@ -45,6 +46,7 @@ const SCENARIOS: &[Scenario<Stage>] = &[
     scenario("gfs2", |stage| stage.play("gfs2")),
     scenario("udev", |stage| stage.play("udev")),
     scenario("fallback", |stage| stage.play("fallback")),
+    scenario("peer-lost", Stage::peer_lost),
     scenario("power-cut", Stage::power_cut),
 ];
 
@@ -109,6 +111,16 @@ impl Stage {
         ensure!(first?[..USABLE_BYTES as usize] == second?[..USABLE_BYTES as usize], "the disks differ");
         self.nodes = Some(nodes);
         Ok(())
+    }
+
+    fn peer_lost(&mut self) -> anyhow::Result<()> {
+        let [mut ours, kernel] = self.take_nodes()?;
+        call(&mut ours, "start_load")?;
+        drop(kernel);
+        call(&mut ours, "finish_load_alone")?;
+        let mut kernel: Node = self.boot(Emulator::UserModeLinux, Host::Second)?;
+        kernel.run("drbdadm up r0")?;
+        self.finish([ours, kernel], "in_sync")
     }
 
     /// The kernel's node must find every synced file after Lockstep's has lost power.

@@ -165,7 +165,7 @@ impl Resource {
         }
         device.disk_ops.start(tag, DiskOpKind::PeerRead);
         device.counters.disk_read_kib += range.bytes() / 1024;
-        ctx.out.push(Action::Read { tag, volume, range });
+        ctx.out.push(Action::Read { tag, volume, range, into: None });
     }
 
     /// Handles the disk's completion of a peer read.

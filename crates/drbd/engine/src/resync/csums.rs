@@ -42,7 +42,7 @@ impl Resource {
             resync.await_checksum(range.start, tag);
             device.disk_ops.start(tag, DiskOpKind::ChecksumRead { range });
             device.counters.disk_read_kib += range.bytes() / 1024;
-            ctx.out.push(Action::Read { tag, volume, range });
+            ctx.out.push(Action::Read { tag, volume, range, into: None });
         } else if resync.savings().is_thin(range) {
             connection.send(ctx, volume, Packet::RsThinReq(request), None);
         } else {

@@ -78,7 +78,7 @@ impl Resource {
         };
         device.disk_ops.start(tag, DiskOpKind::VerifyRead { range });
         device.counters.disk_read_kib += range.bytes() / 1024;
-        ctx.out.push(Action::Read { tag, volume, range });
+        ctx.out.push(Action::Read { tag, volume, range, into: None });
     }
 
     /// Compares the local copy of a block with the target's digest, once it has been read.

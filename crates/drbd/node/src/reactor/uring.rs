@@ -17,6 +17,9 @@ const ENTRIES: u32 = 256;
 /// a disk transfer.
 const WATCH: u64 = u64::MAX;
 
+/// The size of the table of fixed buffers.
+const BUFFER_SLOTS: u32 = 512;
+
 /// Copying this much to a socket takes far longer than a system call.
 const LARGE_BYTES: usize = 128 << 10;
 
@@ -37,6 +40,8 @@ impl Uring {
         let uring = IoUring::builder().setup_single_issuer().setup_defer_taskrun().build(ENTRIES)?;
         // A system call filter may allow io_uring_setup(2) and refuse io_uring_enter(2).
         uring.submit()?;
+        // Without the table, registering a buffer fails, and the data is copied.
+        let _ = uring.submitter().register_buffers_sparse(BUFFER_SLOTS);
         Ok(Self { uring, backlog: VecDeque::new(), queued_write_bytes: 0, is_watching: false })
     }
 
@@ -54,6 +59,11 @@ impl Uring {
             }
             Transfer::Flush => opcode::Fsync::new(fd).flags(types::FsyncFlags::DATASYNC).build(),
         };
+        self.queue(index, sqe);
+    }
+
+    /// Queues a command. Whatever it refers to must stay valid until `wait` returns the result under `index`.
+    pub fn queue(&mut self, index: usize, sqe: squeue::Entry) {
         self.backlog.push_back(sqe.user_data(index as u64));
     }
 

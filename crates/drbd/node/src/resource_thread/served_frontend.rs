@@ -74,6 +74,10 @@ impl ServedFrontend {
         self.front.complete(id, outcome);
     }
 
+    pub fn pages(&self, id: RequestId) -> Option<ublk::Pages> {
+        self.front.pages(id)
+    }
+
     /// Sends the replies, and ends a pause if that is due.
     pub fn end_turn(&mut self, reactor: &mut Reactor) {
         self.front.send_replies();

@@ -21,6 +21,7 @@ in_sync() { await '[ "$(drbdsetup dstate 0)" = UpToDate/UpToDate ]'; }
 worker() { pgrep -f '[d]rbd worker'; }
 read_block() { dd if=/dev/drbd0 of=/dev/null bs=4k count=1 iflag=direct status=none; }
 write_block() { dd if=/dev/urandom of=/dev/drbd0 bs=4k count=1 oflag=direct status=none; }
+reads() { awk '{ print $1 }' "/sys/block/$(kernel_name)/stat"; }
 writes() { awk '{ print $5 }' "/sys/block/$(kernel_name)/stat"; }
 
 verified_load() {
@@ -67,6 +68,34 @@ data() {
     fails cmp --silent --ignore-initial=49M --bytes=512 /dev/drbd0 /dev/zero
 }
 
+# The MiB that the worker copies while the start of the device is read and compared.
+mib_copied() {
+    before=$(awk '/^wchar/ { print $2 }' "/proc/$(worker)/io")
+    dd if=/dev/drbd0 iflag=direct,count_bytes count=8M status=none "$@" | cmp - /tmp/data
+    awk "/^wchar/ { print int((\$2 - $before) / 1048576) }" "/proc/$(worker)/io"
+}
+
+zero_copy() {
+    head -c 8M /dev/urandom >/tmp/data
+    dd if=/tmp/data of=/dev/drbd0 bs=1M oflag=direct
+    [ "$(set -e; mib_copied bs=1M)" = 0 ]
+    [ "$(set -e; mib_copied bs=32k)" = 8 ]
+    drbdsetup disk-options 0 --disk-timeout=600
+    [ "$(set -e; mib_copied bs=1M)" = 8 ]
+    drbdsetup disk-options 0 --disk-timeout=0
+
+    # The disk refuses these addresses.
+    verified_load --bs=128k --iodepth=4 --size=4m --iomem_align=8
+    [ "$(drbdsetup dstate 0)" = UpToDate/UpToDate ]
+
+    verified_load --bs=128k --iodepth=16 --size=8m
+    verified_load --bs=128k --iodepth=16 --size=8m --verify_only --loops=20 &
+    await "[ \$(reads) -gt $(($(reads) + 50)) ]"
+    drbdadm detach --force r0
+    wait $!
+    await 'drbdadm attach r0'
+}
+
 roles() {
     exec 3</dev/drbd0
     drbdadm secondary r0 2>&1 3<&- | grep 'held open'
@@ -82,10 +111,7 @@ roles() {
 }
 
 worker_restarts() {
-    rm -f /tmp/stop
-    (until [ -e /tmp/stop ]; do
-        verified_load --bsrange=4k-32k --iodepth=32 --size=16m --verify_backlog=200 --randrepeat=0
-    done) &
+    start_load
     for restart in 'kill -9 $old' 'lockstep drbd upgrade' 'kill -9 $old'; do
         await "[ \$(writes) -gt $(($(writes) + 50)) ]"
         old=$(worker)
@@ -179,4 +205,19 @@ start_synced_files() {
         md5sum /mnt/$number >>/mailbox/synced
     done >/dev/null 2>&1 &
     await '[ $(wc -l </mailbox/synced) -gt 15 ]'
+}
+
+start_load() {
+    rm -f /tmp/stop /tmp/passed
+    (until [ -e /tmp/stop ]; do
+        verified_load --bsrange=4k-128k --iodepth=32 --size=16m --verify_backlog=200 --randrepeat=0
+    done; touch /tmp/passed) >/dev/null 2>&1 &
+    await "[ \$(writes) -gt $(($(writes) + 50)) ]"
+}
+
+finish_load_alone() {
+    await '[ "$(drbdsetup cstate 0)" = WFConnection ]'
+    await "[ \$(writes) -gt $(($(writes) + 50)) ]"
+    touch /tmp/stop
+    await '[ -e /tmp/passed ]'
 }
