@@ -82,6 +82,13 @@ impl Pair {
             .map(drop)
     }
 
+    /// The bytes that the first node's worker has read and written by system calls. Its disk I/O is not among them,
+    /// and is not copied.
+    fn copied_bytes(&mut self) -> anyhow::Result<f64> {
+        let counts: String = self.nodes[0].run(&format!("sed -n 's/^[rw]char: //p' /proc/{WORKER}/io"))?;
+        Ok(counts.lines().map(str::parse::<f64>).sum::<Result<f64, _>>()?)
+    }
+
     /// The peak memory of the larger worker.
     fn peak_mib(&mut self) -> anyhow::Result<f64> {
         self.nodes.iter_mut().try_fold(0.0, |most: f64, node| {
@@ -122,21 +129,20 @@ fn per_request(segment: &Segment) -> anyhow::Result<Vec<Figure>> {
     ];
     pair.time("mount -t tracefs tracefs /sys/kernel/tracing")?;
     for (kib, depth, count) in [(4, 1, 5000), (4, 32, 20_000), (1024, 4, 500)] {
+        let copied_before: f64 = pair.copied_bytes()?;
         let counted: String = pair.nodes[0].run(&format!(
             "perf stat -x, --log-fd 1 -e {} -p {WORKER} -- \
              {FIO} --rw=randwrite --bs={kib}k --iodepth={depth} --size=32m --io_size={}k --norandommap",
             EVENTS.map(|(event, _)| event).join(","),
             kib * count
         ))?;
+        let what: String = format!("a write of {kib} KiB at depth {depth}");
+        let copies: f64 = (pair.copied_bytes()? - copied_before) / f64::from(kib * 1024 * count);
+        figures.push(Figure::once(what.clone(), copies, "copies", None));
         for (event, unit) in EVENTS {
             let line: &str = counted.lines().find(|line| line.contains(event)).context(event)?;
             match line.split(',').next().unwrap_or_default().parse::<f64>() {
-                Ok(total) => figures.push(Figure::once(
-                    format!("a write of {kib} KiB at depth {depth}"),
-                    total / f64::from(count),
-                    unit,
-                    None,
-                )),
+                Ok(total) => figures.push(Figure::once(what.clone(), total / f64::from(count), unit, None)),
                 Err(_) => eprintln!("this machine does not count {unit}"),
             }
         }

@@ -6,7 +6,10 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use cluster_engine::dlm::{Effect, Flags, LVB_BYTES, Lockspace, Mode};
+use cluster_engine::dlm::{
+    ClientEvent, ClientRequest, Effect, Flags, LVB_BYTES, Lksb, LockResult, Lockspace, Mode,
+};
+use control::frame;
 use interop::suites::gfs2_shared::{NOTHING, Stage, TestPlan};
 
 use crate::Effort;
@@ -37,7 +40,7 @@ const ADDRESS: &str = "10.1.0.2:7001";
 pub fn run(effort: Effort) -> anyhow::Result<Report> {
     let directory = tempfile::Builder::new().prefix("lockstep-bench").tempdir_in("/var/tmp")?;
     let amount = Scale { large_mib: LARGE_MIB, ..Scale::of(effort, directory.path())?.part(PART) };
-    let mut figures = vec![engine()];
+    let mut figures = vec![engine(), framing()?];
     let stage = Stage::up(&TestPlan { nodes: 2, kinds: &[], fault: &NOTHING });
     stage.format(32)?;
     let names: Vec<&str> = ALONE.iter().map(|(name, _)| *name).chain([TWO]).collect();
@@ -116,6 +119,36 @@ fn engine() -> Figure {
     Figure::once("locks and conversions in the engine", rate, "/s", Some(Goal::AtLeast(LOCKS_A_SECOND)))
 }
 
+/// Measures what JSON adds to a lock request: encoding and decoding the request and its completion.
+fn framing() -> anyhow::Result<Figure> {
+    const TIMES: u32 = 20_000;
+    let (lock, name): (u64, Vec<u8>) = (4711, format!("{:8x}{:16x}", 2, 4711).into_bytes());
+    let request =
+        ClientRequest::Lock { lock, name, mode: Mode::Ex, flags: Flags::default(), wants_bast: true };
+    let state = Lksb {
+        mode: Some(Mode::Ex),
+        lvb: [0; LVB_BYTES],
+        is_lvb_invalid: false,
+        is_demoted: false,
+        is_alt_mode: false,
+    };
+    let event = ClientEvent::Completion { lock, result: LockResult::Granted, state: Some(state) };
+    let begun: Instant = Instant::now();
+    for _ in 0..TIMES {
+        std::hint::black_box(frame::decode::<ClientRequest>(
+            "request",
+            &frame::encode("request", &request)?[4..],
+        )?);
+        std::hint::black_box(frame::decode::<ClientEvent>("event", &frame::encode("event", &event)?[4..])?);
+    }
+    Ok(Figure::once(
+        "the JSON of a lock request and its reply",
+        (begun.elapsed() / TIMES).as_secs_f64() * 1e6,
+        "us",
+        None,
+    ))
+}
+
 /// Measures a client's lock latency with a local and with a remote lock master.
 fn locks(stage: &Stage, bench: &str) -> anyhow::Result<Vec<Figure>> {
     let ping = stage.lab.inside("a", "ping -q -i 0.002 -c 500 10.1.0.3");
@@ -148,7 +181,7 @@ fn turns(stage: &Stage, bench: &str) -> anyhow::Result<Vec<Figure>> {
     let words = |begins: &str| format!("{bench} plain turns {ADDRESS} /clustered/turns {begins}");
     let mut first = stage.lab.command("nova", &["ssh", "a", &words("--begins")]);
     let mut first = first.stdout(Stdio::piped()).spawn()?;
-    BufReader::new(first.stdout.take().context("it is piped")?).read_line(&mut String::new())?;
+    BufReader::new(first.stdout.as_mut().context("it is piped")?).read_line(&mut String::new())?;
     let outputs = stage.lab.inside("b", &words(""));
     first.wait()?;
     let writes = |server: &str| -> anyhow::Result<f64> {
