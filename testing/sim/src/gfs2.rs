@@ -41,13 +41,13 @@ const LARGE: (u64, [u32; 4]) = (500, [6, 8, 12, 16]);
 
 /// Runs the simulation for one seed. With `tracing`, it prints every event.
 pub fn run(seed: u64, tracing: bool) -> Outcome {
-    run_with_drift(seed, tracing, DRIFT_PERMILLE)
+    simulate(seed, tracing, DRIFT_PERMILLE, scenario::run).0
 }
 
-/// Runs the GFS2 simulation for one seed, with clocks that drift by up to `drift_permille`. This may exceed
+/// Runs only network partitions for one seed, with clocks that drift by up to `drift_permille`. This may exceed
 /// the drift that the membership protocol is designed for.
 pub fn run_with_drift(seed: u64, tracing: bool, drift_permille: u64) -> Outcome {
-    simulate(seed, tracing, drift_permille).0
+    simulate(seed, tracing, drift_permille, scenario::run_partitions).0
 }
 
 /// Runs the simulation for one seed, and writes the disk as it is at the end to the file `path`.
@@ -55,15 +55,15 @@ pub fn run_with_drift(seed: u64, tracing: bool, drift_permille: u64) -> Outcome 
 /// # Errors
 /// If the file cannot be written.
 pub fn run_and_save_disk(seed: u64, tracing: bool, path: &Path) -> io::Result<Outcome> {
-    let (outcome, world): (Outcome, World) = simulate(seed, tracing, DRIFT_PERMILLE);
+    let (outcome, world): (Outcome, World) = simulate(seed, tracing, DRIFT_PERMILLE, scenario::run);
     world.workload.site.disk.with(|disk| disk.image().save(path)).map(|()| outcome)
 }
 
-fn simulate(seed: u64, tracing: bool, drift_permille: u64) -> (Outcome, World) {
+fn simulate(seed: u64, tracing: bool, drift_permille: u64, scenario: fn(&mut World)) -> (Outcome, World) {
     let build = |machines| Stack::new(machines, Rng::new(seed, 30), tracing);
     let sizes = if seed % LARGE.0 == LARGE.0 - 1 { &LARGE.1[..] } else { &SIZES };
     let mut world = World::new(seed, tracing, drift_permille, sizes, build);
-    let fault = crate::catch_panic(|| scenario::run(&mut world)).or(world.fault.take());
+    let fault = crate::catch_panic(|| scenario(&mut world)).or(world.fault.take());
     let requests: u64 = world.workload.site.progress().calls;
     (Outcome { fault, trace_hash: world.trace_hash, events: world.events, requests }, world)
 }

@@ -99,6 +99,19 @@ pub fn run(world: &mut World) {
     }
 }
 
+/// Splits the network a few times, each time for long enough that one side takes over the other's locks.
+pub fn run_partitions(world: &mut World) {
+    (0..world.machines.len()).for_each(|at| world.schedule(0, WorldEvent::Boots { at }));
+    let token: u64 = world.config.token.as_nanos() as u64;
+    for _ in 0..3 {
+        world.run_until(6 * token, |_| false);
+        partition(world);
+        begin_round(world);
+        world.run_until(6 * token, |_| false);
+        world.network.heal();
+    }
+}
+
 fn inject(world: &mut World) {
     if world.fault.is_none() {
         let restarts: bool = world.workload.site.plan.has_restarts && world.rng.chance(50);

@@ -14,6 +14,6 @@ fn a_seed_replays() {
 /// still relies on locks that were granted to others.
 #[test]
 fn conflicting_locks_are_detected() {
-    let mut faults = (0..1000).filter_map(|seed| sim::gfs2::run_with_drift(seed, false, 850).fault);
+    let mut faults = (0..100).filter_map(|seed| sim::gfs2::run_with_drift(seed, false, 850).fault);
     assert!(faults.any(|fault| fault.contains("which conflicts") || fault.contains("may write in")));
 }
