@@ -1,5 +1,4 @@
-//! Operating system services that several daemons need: the clock of leases, atomic replacement of files, and
-//! threads for blocking calls.
+//! Operating system services that several daemons need: the clock of leases, and atomic replacement of files.
 //!
 //! *Invariants:* [`clock`] never goes back, and keeps running while the host is suspended. A reader of a file
 //! that [`atomic_file`] replaces sees all of the old contents or all of the new ones, provided that the caller
@@ -9,4 +8,3 @@
 
 pub mod atomic_file;
 pub mod clock;
-pub mod thread_pool;
