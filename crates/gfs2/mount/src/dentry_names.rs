@@ -6,7 +6,7 @@
 use std::ffi::{OsStr, OsString};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use fuse::{Answer, Operation, Request};
+use fuse::{Answer, Operation, Pruning, Request};
 use rustc_hash::FxHashMap;
 
 /// A directory's FUSE node ID, and a name in it.
@@ -23,6 +23,7 @@ pub struct DentryNames(Mutex<State>);
 struct State {
     nodes: FxHashMap<u64, Known>,
     owners: FxHashMap<Dentry, u64>,
+    pruning: Option<Pruning>,
 }
 
 #[derive(Default)]
@@ -51,6 +52,11 @@ impl State {
 impl DentryNames {
     fn state(&self) -> MutexGuard<'_, State> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Limits the inodes that the kernel caches from now on. Each keeps its names here, and two glocks.
+    pub fn limit(&self, pruning: Pruning) {
+        self.state().pruning = Some(pruning);
     }
 
     /// Records the effect of a successful request, other than READDIRPLUS, on the kernel's dentries.
@@ -92,6 +98,7 @@ impl DentryNames {
             let mut state: MutexGuard<'_, State> = self.state();
             state.insert((dir, name.to_owned()), node);
             state.nodes.entry(node).or_default().lookups += 1;
+            state.pruning.iter_mut().for_each(|pruning| pruning.looked_up(node));
         }
     }
 
@@ -110,6 +117,7 @@ impl DentryNames {
         let Some(known) = state.nodes.get_mut(&node) else { return };
         known.lookups = known.lookups.saturating_sub(times);
         if known.lookups == 0 {
+            state.pruning.iter_mut().for_each(|pruning| pruning.forgotten(node));
             for dentry in state.nodes.remove(&node).unwrap_or_default().names {
                 state.owners.remove(&dentry);
             }

@@ -16,8 +16,8 @@ use std::sync::mpsc::channel;
 use std::sync::{Arc, Mutex};
 
 use block::{Device, FileDevice};
-use fuse::Server;
 use fuse::abi::InitFlags;
+use fuse::{Pruning, Server};
 use gfs2_fs::{FileSystem, HandoverKey, HandoverStore, OpenError, RedoLog};
 use nbd::NbdDisk;
 use signal_hook::consts::{SIGINT, SIGTERM};
@@ -36,6 +36,9 @@ use crate::low_space::LowSpace;
 use crate::options::MountRequest;
 use crate::remount::{Controller, REMOUNTED_OPTIONS};
 use crate::start::{DRBD_SOCKET_VARIABLE, NOT_RESTARTABLE};
+
+/// The memory for the glocks and names of one inode that the kernel caches on a shared mount.
+const BYTES_PER_SHARED_INODE: u64 = 1536;
 
 /// The name under which the supervisor keeps the FUSE session for the next worker. The following constants
 /// name the redo log and the control socket.
@@ -141,6 +144,8 @@ fn serve(request: &MountRequest, caller: &str) -> Result<(), WorkerError> {
     };
     let device = FileDevice::open(&request.device, writes).map_err(system("cannot open the device"))?;
     let mut options = request.options.clone();
+    let inode_bytes: u64 = if shared.is_some() { options.memory_bytes / 4 } else { 0 };
+    options.memory_bytes -= inode_bytes;
     if device.is_read_only().map_err(system("cannot open the device"))? {
         if !options.read_only {
             return Err(WorkerError::WriteProtected);
@@ -233,6 +238,12 @@ fn serve(request: &MountRequest, caller: &str) -> Result<(), WorkerError> {
     tracing::info!(directory = %request.directory.display(), "mounted");
 
     let notifier = server.notifier();
+    if let Some(state) = &mounted.shared {
+        let inodes_max: usize = (inode_bytes / BYTES_PER_SHARED_INODE).max(1) as usize;
+        state
+            .names
+            .limit(Pruning::start(inodes_max, notifier.clone()).map_err(system("cannot start a thread"))?);
+    }
     let (low_space, deferred_getattrs) =
         LowSpace::new(notifier.clone(), server.negotiated().flags.contains(InitFlags::WRITEBACK_CACHE));
     low_space.set_enforces_quotas(request.options.quota.is_enforced());

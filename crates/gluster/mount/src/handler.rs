@@ -28,7 +28,7 @@ use std::time::{Duration, Instant};
 
 use async_lock::{RwLock, RwLockReadGuard};
 use fuse::abi::{AttrOut, InitFlags, OpenOut};
-use fuse::{Answer, Call, Errno, Operation, Request, Server};
+use fuse::{Answer, Call, Errno, Operation, Pruning, Request, Server};
 use gluster_client::{DirStream, FileSystem, Handle, Inode, WriteFailure};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
@@ -42,7 +42,6 @@ use crate::kernel_cache::{KernelCache, PendingReply};
 use crate::meta;
 use crate::nodes::{HandleTable, Nodes};
 use crate::options::MountRequest;
-use crate::pruning::Pruning;
 use crate::sync::locked;
 use closing::Closing;
 use hold::Hold;

@@ -26,7 +26,6 @@ mod meta;
 mod nodes;
 mod options;
 mod portmap;
-mod pruning;
 mod quota;
 mod quotad;
 mod reactor;

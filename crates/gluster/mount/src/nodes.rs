@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 
 use fuse::abi::ROOT_ID;
-use fuse::{Errno, Unique};
+use fuse::{Errno, Pruning, Unique};
 use gluster_client::Inode;
 use gluster_format::{Gfid, ROOT};
 use rustc_hash::FxHashMap;
@@ -11,7 +11,6 @@ use supervisor::{Slot, Table};
 use uuid::Uuid;
 
 use crate::meta;
-use crate::pruning::Pruning;
 use crate::sync::locked;
 
 /// The inode number that stat(2) shows for a gfid (`gfid_to_ino`).
