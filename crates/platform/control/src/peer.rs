@@ -8,7 +8,7 @@ use crate::role::Role;
 
 /// The file from which group names are read. It is read directly rather than through the name service,
 /// because a hung name service must not lock root out of a storage daemon.
-const GROUP_FILE: &str = "/etc/group";
+pub(crate) const GROUP_FILE: &str = "/etc/group";
 
 /// A client of a daemon's control socket, with the access role that it has been granted.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

@@ -44,12 +44,17 @@ impl Role {
 
     /// The highest role that one of `gids` has according to `group_file`, a text in the format of group(5).
     pub(crate) fn of_groups(gids: &[u32], group_file: &str) -> Option<Self> {
-        Self::ALL.into_iter().rfind(|role| {
-            let prefix = role.group() + ":";
-            let entry = group_file.lines().find_map(|line| line.strip_prefix(&prefix));
-            let gid = entry.and_then(|entry| entry.split(':').nth(1)?.parse().ok());
-            gid.is_some_and(|gid| gids.contains(&gid))
-        })
+        Self::ALL.into_iter().rfind(|role| role.gid_in(group_file).is_some_and(|gid| gids.contains(&gid)))
+    }
+
+    /// The id of the role's group, if this host has that group.
+    pub fn gid(self) -> Option<u32> {
+        self.gid_in(&String::from_utf8_lossy(&std::fs::read(crate::peer::GROUP_FILE).ok()?))
+    }
+
+    fn gid_in(self, group_file: &str) -> Option<u32> {
+        let prefix: String = self.group() + ":";
+        group_file.lines().find_map(|line| line.strip_prefix(&prefix))?.split(':').nth(1)?.parse().ok()
     }
 
     /// Advice for error messages on how a user can obtain this access role.

@@ -3,6 +3,7 @@
 //! A thread that logs only queues a record. One writer thread does all I/O, so a full disk or a stalled journald
 //! costs records, which are counted, and never blocks a data path.
 
+mod limit;
 mod panic;
 mod record;
 mod settings;
@@ -17,6 +18,7 @@ use tracing::level_filters::LevelFilter;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 
+pub use limit::LogLimit;
 pub use panic::end_process_on_panic;
 use record::{Origin, Record};
 pub use settings::{InvalidLevel, parse_level};

@@ -185,6 +185,14 @@ codes! {
     TLS_EXPIRING: Warning "tls-expiring"
         "This host's TLS certificate expires within 14 days. New connections will then fail."
         "Renew the certificate. If it is self-signed, first add the new one to every host's list of authorities.";
+    TLS_FAILED: Warning "tls-failed"
+        "The last attempt to make a TLS connection with another node failed: one of the two refused the other's \
+         certificate, or only one of them uses TLS. While its coordinator cannot reach a member, a cluster \
+         moves no resources and recovers no locks."
+        "Compare the output of `lockstep tls status` on both nodes. Install the right files, or stop the node at fault.";
+    LINK_IN_CLEAR: Info "link-in-clear"
+        "This node has a certificate, but a link to another node does not use TLS."
+        "Upgrade the other node and run `lockstep tls install` there. A mirror also needs `tls yes` in drbd.conf.";
     TLS_NOT_APPLIED: Warning "tls-not-applied"
         "TLS was turned on or off after a process had started or a client had connected, and the earlier setting \
          still applies to it."
@@ -202,6 +210,11 @@ codes! {
     VOLUME_STOPPED: Info "volume-stopped"
         "The volume is not started, so it cannot be mounted."
         "To serve it, run `gluster volume start {name}`.";
+    VOLUME_IN_CLEAR: Info "volume-in-clear"
+        "This node has a certificate, but the volume's file data travels without TLS. Only the volume's options \
+         decide that: `lockstep tls require` does not apply to bricks and their clients."
+        "Install GlusterFS's certificate files on all servers and clients, then turn on `server.ssl` and \
+         `client.ssl` with `gluster volume set {name}`.";
     VOLUME_UNMONITORED: Unknown "volume-unmonitored"
         "Some of the volume's daemons run here, but only glusterd knows about all of its bricks."
         "Get glusterd running; see `systemctl status glusterd`.";

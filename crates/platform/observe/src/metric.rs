@@ -54,6 +54,10 @@ metrics! {
         "Updates of the activity log.";
     MIRROR_PENDING_REQUESTS: Gauge "lockstep_mirror_pending_requests"
         "Requests that the peer has not answered.";
+    MIRROR_REQUESTS: Counter "lockstep_mirror_requests"
+        "Application requests completed since this node became Primary.";
+    MIRROR_REQUEST_MICROSECONDS: Counter "lockstep_mirror_request_microseconds"
+        "Total time that application requests have spent in the daemon since this node became Primary.";
     CLUSTER_QUORATE: Gauge "lockstep_cluster_quorate"
         "Whether this node has quorum and may write.";
     CLUSTER_VOTES: Gauge "lockstep_cluster_votes"
@@ -80,6 +84,8 @@ metrics! {
         "Lock requests of this node that are not granted yet.";
     FILESYSTEM_OPERATIONS: Counter "lockstep_filesystem_operations"
         "Requests from the kernel.";
+    FILESYSTEM_OPERATION_MICROSECONDS: Counter "lockstep_filesystem_operation_microseconds"
+        "Total time spent on requests from the kernel, without waits for file locks; estimated from one in 17.";
     FILESYSTEM_READ_BYTES: Counter "lockstep_filesystem_read_bytes"
         "Data that the kernel asked to read; hits in the page cache are not included.";
     FILESYSTEM_WRITTEN_BYTES: Counter "lockstep_filesystem_written_bytes"
@@ -100,6 +106,8 @@ metrics! {
         "Whether the brick's process is known to run, on any server; by `brick`.";
     BRICK_OPERATIONS: Counter "lockstep_brick_operations"
         "File operations served; by `brick`.";
+    BRICK_OPERATION_MICROSECONDS: Counter "lockstep_brick_operation_microseconds"
+        "Total time spent on file operations; by `brick`.";
     BRICK_READ_BYTES: Counter "lockstep_brick_read_bytes"
         "Data read by clients; by `brick`.";
     BRICK_WRITTEN_BYTES: Counter "lockstep_brick_written_bytes"

@@ -1,24 +1,30 @@
 //! Loads a host's files into rustls's configuration.
 
+use std::io;
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use observe::{Subject, condition};
 use rustls::client::Resumption;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::NoServerSessionStorage;
+use rustls::server::danger::ClientCertVerifier;
 use rustls::sign::{CertifiedKey, SigningKey, SingleCertAndKey};
 use rustls::{AlertDescription, ClientConfig, ClientConnection, ServerConfig, ServerConnection};
 
 use crate::algorithms;
 use crate::certificate::{Certificate, describe_time};
-use crate::error::{self, Error};
+use crate::error::{self, Error, Rejection};
 use crate::files::{Files, Settings};
 use crate::revocation::RevocationList;
 use crate::session::Session;
 use crate::trust::TrustStore;
 use crate::verifier::Verifier;
+
+const EXPIRY_NOTICE: Duration = Duration::from_secs(14 * 24 * 3600);
 
 /// Provides the [`Context`] for each new connection. It reads the files every time, so that a renewed certificate
 /// or a new authority needs no restart, and parses them only when they have changed.
@@ -46,12 +52,23 @@ impl Loader {
     }
 }
 
+/// What an administrator compares between hosts.
+#[derive(Debug)]
+pub struct Summary {
+    pub name: String,
+    pub issuer: String,
+    pub expires: String,
+    pub authorities: Vec<String>,
+}
+
 /// A host's identity and what it trusts.
 #[derive(Debug)]
 pub struct Context {
     provider: Arc<CryptoProvider>,
     identity: Arc<SingleCertAndKey>,
     certificate: Certificate,
+    /// The authorities that are presented with `certificate`.
+    intermediates: Vec<Certificate>,
     /// The file of `certificate`, for messages.
     path: PathBuf,
     store: Arc<TrustStore>,
@@ -79,6 +96,7 @@ impl Context {
             std::iter::once(&certificate).chain(above).map(|each| each.der.clone()).collect();
         Ok(Self {
             provider: Arc::new(provider),
+            intermediates: chain.iter().skip(1).filter_map(|der| Certificate::parse(der).ok()).collect(),
             identity: Arc::new(CertifiedKey::new(chain, key).into()),
             certificate,
             path: settings.certificate.clone(),
@@ -100,6 +118,34 @@ impl Context {
         })
     }
 
+    /// Adds a condition about `item` to `subject` if a host's files are unusable, or its certificate ends soon.
+    pub fn raise(loaded: Result<Arc<Self>, Error>, subject: &mut Subject, item: &str) {
+        let now: SystemTime = SystemTime::now();
+        match loaded.and_then(|context| context.check_validity(now).map(|()| context)) {
+            Err(why) => subject.raise_for(&condition::TLS_UNUSABLE, item, why.to_string()),
+            Ok(context) if context.check_validity(now + EXPIRY_NOTICE).is_err() => {
+                subject.raise_for(&condition::TLS_EXPIRING, item, context.describe_expiry());
+            }
+            Ok(context) => {
+                if let Some(why) = context.authority_fault(now) {
+                    subject.raise_for(&condition::TLS_UNUSABLE, item, why);
+                } else if let Some(why) = context.authority_fault(now + EXPIRY_NOTICE) {
+                    subject.raise_for(&condition::TLS_EXPIRING, item, format!("in 14 days: {why}"));
+                }
+            }
+        }
+    }
+
+    /// Describes an authority above this host's certificate that has expired by `time`.
+    fn authority_fault(&self, time: SystemTime) -> Option<String> {
+        let time: Duration = time.duration_since(UNIX_EPOCH).unwrap_or_default();
+        let why: Rejection =
+            self.store.search(&self.intermediates, time, false).verify(&self.certificate).err()?;
+        why.is_expiry().then(|| {
+            Error::OwnCertificate { name: self.certificate.name(), path: self.path.clone(), why }.to_string()
+        })
+    }
+
     /// Says when this host's certificate ends.
     pub fn describe_expiry(&self) -> String {
         let end: String = describe_time(self.certificate.fields.validity().not_after);
@@ -110,18 +156,86 @@ impl Context {
         )
     }
 
-    /// Starts the client's side of a connection.
-    pub(crate) fn connect(self: &Arc<Self>, server: std::net::IpAddr) -> Result<Session, Error> {
-        let verifier: Arc<Verifier> = Verifier::new(&self.store);
+    /// Names this host's certificate, its issuer and its end, and the authorities that it trusts.
+    pub fn summary(&self) -> Summary {
+        Summary {
+            name: self.certificate.name(),
+            issuer: self.certificate.issuer_name(),
+            expires: describe_time(self.certificate.fields.validity().not_after),
+            authorities: self.store.authorities.iter().map(Certificate::name).collect(),
+        }
+    }
+
+    /// Whether this host's authorities lead to the certificate of `other`.
+    pub fn trusts(&self, other: &Self) -> bool {
+        let now: Duration = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        self.store.search(&other.intermediates, now, false).verify(&other.certificate).is_ok()
+    }
+
+    /// Makes a connection in memory, to find out whether this host and `server` would accept each other now.
+    ///
+    /// # Errors
+    /// The reason of the side that refuses first.
+    pub fn try_handshake(self: &Arc<Self>, server: &Arc<Self>) -> io::Result<()> {
+        let (mut from, mut to): (Session, Session) =
+            (self.connect(Ipv4Addr::LOCALHOST.into())?, server.accept()?);
+        while from.has_unsent() {
+            let mut flight: Vec<u8> = Vec::new();
+            from.send(&mut flight)?;
+            to.decrypt(&flight, &mut Vec::new())?;
+            std::mem::swap(&mut from, &mut to);
+        }
+        Ok(())
+    }
+
+    /// The configuration for a client that drives rustls itself.
+    ///
+    /// # Errors
+    /// If rustls rejects the algorithms.
+    pub fn client_config(&self) -> Result<Arc<ClientConfig>, Error> {
+        self.client_config_with(Verifier::new(&self.store))
+    }
+
+    /// The configuration for a server that drives rustls itself. It demands a client certificate.
+    ///
+    /// # Errors
+    /// If rustls rejects the algorithms.
+    pub fn server_config(&self) -> Result<Arc<ServerConfig>, Error> {
+        self.server_config_with(Verifier::new(&self.store))
+    }
+
+    fn client_config_with(&self, verifier: Arc<Verifier>) -> Result<Arc<ClientConfig>, Error> {
         let mut config: ClientConfig = ClientConfig::builder_with_provider(Arc::clone(&self.provider))
             .with_safe_default_protocol_versions()
             .map_err(Error::Protocol)?
             .dangerous()
-            .with_custom_certificate_verifier(Arc::clone(&verifier) as _)
+            .with_custom_certificate_verifier(verifier)
             .with_client_cert_resolver(Arc::clone(&self.identity) as _);
         config.resumption = Resumption::disabled();
+        Ok(Arc::new(config))
+    }
+
+    fn server_config_with(&self, verifier: Arc<dyn ClientCertVerifier>) -> Result<Arc<ServerConfig>, Error> {
+        let mut config: ServerConfig = ServerConfig::builder_with_provider(Arc::clone(&self.provider))
+            .with_safe_default_protocol_versions()
+            .map_err(Error::Protocol)?
+            .with_client_cert_verifier(verifier)
+            .with_cert_resolver(Arc::clone(&self.identity) as _);
+        config.ignore_client_order = true;
+        config.session_storage = Arc::new(NoServerSessionStorage {});
+        config.send_tls13_tickets = 0;
+        Ok(Arc::new(config))
+    }
+
+    /// Starts the client's side of a connection.
+    ///
+    /// # Errors
+    /// If rustls rejects the algorithms.
+    pub fn connect(self: &Arc<Self>, server: IpAddr) -> Result<Session, Error> {
+        let verifier: Arc<Verifier> = Verifier::new(&self.store);
+        let config: Arc<ClientConfig> = self.client_config_with(Arc::clone(&verifier))?;
         let connection: ClientConnection =
-            ClientConnection::new(Arc::new(config), ServerName::from(server)).map_err(Error::Protocol)?;
+            ClientConnection::new(config, ServerName::from(server)).map_err(Error::Protocol)?;
         Ok(Session::new(connection.into(), Arc::clone(self), verifier))
     }
 
@@ -131,16 +245,8 @@ impl Context {
     /// If rustls rejects the algorithms.
     pub fn accept(self: &Arc<Self>) -> Result<Session, Error> {
         let verifier: Arc<Verifier> = Verifier::new(&self.store);
-        let mut config: ServerConfig = ServerConfig::builder_with_provider(Arc::clone(&self.provider))
-            .with_safe_default_protocol_versions()
-            .map_err(Error::Protocol)?
-            .with_client_cert_verifier(Arc::clone(&verifier) as _)
-            .with_cert_resolver(Arc::clone(&self.identity) as _);
-        config.ignore_client_order = true;
-        config.session_storage = Arc::new(NoServerSessionStorage {});
-        config.send_tls13_tickets = 0;
-        let connection: ServerConnection =
-            ServerConnection::new(Arc::new(config)).map_err(Error::Protocol)?;
+        let config: Arc<ServerConfig> = self.server_config_with(Arc::clone(&verifier) as _)?;
+        let connection: ServerConnection = ServerConnection::new(config).map_err(Error::Protocol)?;
         Ok(Session::new(connection.into(), Arc::clone(self), verifier))
     }
 

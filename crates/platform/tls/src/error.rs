@@ -73,6 +73,11 @@ pub enum Error {
 }
 
 impl Error {
+    /// Whether the peer may simply lack TLS, as opposed to a fault in either side's certificate.
+    pub const fn is_peer_without_tls(&self) -> bool {
+        matches!(self, Self::PeerInClear | Self::Closed | Self::TimedOut)
+    }
+
     /// The TLS error that an I/O error wraps, if any.
     pub fn within(error: &io::Error) -> Option<&Self> {
         error.get_ref()?.downcast_ref()
@@ -86,6 +91,13 @@ impl From<Error> for io::Error {
 }
 
 impl Rejection {
+    pub(crate) fn is_expiry(&self) -> bool {
+        match self {
+            Self::Authority { why, .. } => why.is_expiry(),
+            other => matches!(other, Self::Expired(_)),
+        }
+    }
+
     /// The error from which rustls derives the alert that tells the peer about this rejection.
     pub(crate) fn alert(&self) -> CertificateError {
         match self {

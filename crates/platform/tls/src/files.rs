@@ -34,7 +34,7 @@ pub struct Settings {
 }
 
 /// The contents of a PEM file. It has no `Debug`, because it may hold a private key.
-#[derive(PartialEq)]
+#[derive(Clone, PartialEq)]
 pub(crate) struct PemFile {
     role: &'static str,
     path: PathBuf,
@@ -103,9 +103,16 @@ pub(crate) struct Files {
 
 impl Files {
     pub fn read(settings: &Settings) -> Result<Self, Error> {
+        let certificate: PemFile = PemFile::read("certificate", &settings.certificate)?;
+        // A file with both is read once, so that replacing it never yields half of each pair.
+        let key: PemFile = if settings.key == settings.certificate {
+            PemFile { role: "private key", ..certificate.clone() }
+        } else {
+            PemFile::read("private key", &settings.key)?
+        };
         let mut files: Self = Self {
-            certificate: PemFile::read("certificate", &settings.certificate)?,
-            key: PemFile::read("private key", &settings.key)?,
+            certificate,
+            key,
             authorities: vec![PemFile::read("list of authorities", &settings.authorities)?],
             revocation_lists: Vec::new(),
         };

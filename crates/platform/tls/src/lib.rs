@@ -2,7 +2,7 @@
 //!
 //! [`Settings`] name the files. A [`Loader`] turns them into a [`Context`], which starts a [`Session`] on a
 //! non-blocking socket or a [`Stream`] on a blocking one. Every failure is an [`Error`] that says whose
-//! certificate is at fault, and why.
+//! certificate is at fault, and why. [`NodeTls`] is the identity with which Lockstep nodes authenticate each other.
 //!
 //! *Invariants:* both ends present a certificate. It must lead to a self-signed certificate in the list of
 //! authorities, and host names are not checked. No session is resumed, so every connection is verified against
@@ -15,14 +15,18 @@ mod certificate;
 mod context;
 mod error;
 mod files;
+mod halves;
+pub mod node;
 mod revocation;
 mod session;
 mod stream;
 mod trust;
 mod verifier;
 
-pub use context::{Context, Loader};
+pub use context::{Context, Loader, Summary};
 pub use error::{Error, Rejection};
 pub use files::Settings;
+pub use halves::{Encryptor, Reader};
+pub use node::{Mode, NodeTls};
 pub use session::{Session, is_tls_record};
 pub use stream::Stream;

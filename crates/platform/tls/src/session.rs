@@ -87,7 +87,7 @@ impl Session {
     /// If rustls accepts only some of it.
     pub fn encrypt(&mut self, parts: &[IoSlice<'_>]) -> io::Result<()> {
         let accepted: usize = self.connection.writer().write_vectored(parts)?;
-        let is_whole: bool = accepted == parts.iter().map(|part| part.len()).sum();
+        let is_whole: bool = accepted == parts.iter().map(|part| part.len()).sum::<usize>();
         if is_whole { Ok(()) } else { Err(io::ErrorKind::WriteZero.into()) }
     }
 

@@ -1,4 +1,4 @@
-//! A client's blocking connection.
+//! A blocking connection.
 
 use std::io::{self, ErrorKind, IoSlice, Read, Write};
 use std::net::TcpStream;
@@ -9,13 +9,13 @@ use crate::context::Context;
 use crate::error::Error;
 use crate::session::Session;
 
-/// How long a handshake may take in all, however slowly the server sends it.
+/// How long a handshake may take in all, however slowly the peer sends it.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The most that one read takes from the socket, and one write encrypts.
-const CHUNK_BYTES: usize = 16 << 10;
+pub(crate) const CHUNK_BYTES: usize = 16 << 10;
 
-/// A blocking TCP connection to a server, with or without TLS. The socket's timeouts apply.
+/// A blocking TCP connection, with or without TLS. The socket's timeouts apply.
 ///
 /// With TLS 1.3 a server verifies its client after the client's handshake has ended, so a refusal can also be the
 /// error of the first read or write.
@@ -34,7 +34,18 @@ impl Stream {
     /// If the handshake fails or times out. The error then wraps an [`Error`].
     pub fn new(socket: TcpStream, context: Option<&Arc<Context>>) -> io::Result<Self> {
         let server: std::net::IpAddr = socket.peer_addr()?.ip();
-        let session: Option<Session> = context.map(|context| context.connect(server)).transpose()?;
+        Self::start(socket, context.map(|context| context.connect(server)).transpose()?)
+    }
+
+    /// Completes the server's side of the TLS handshake on an accepted socket.
+    ///
+    /// # Errors
+    /// As for [`Self::new`].
+    pub fn accept(socket: TcpStream, context: &Arc<Context>) -> io::Result<Self> {
+        Self::start(socket, Some(context.accept()?))
+    }
+
+    fn start(socket: TcpStream, session: Option<Session>) -> io::Result<Self> {
         let mut stream: Self = Self { socket, session, unread: Vec::new() };
         if stream.session.is_some() {
             let timeout: Option<Duration> = stream.socket.read_timeout()?;

@@ -302,3 +302,15 @@ fn openssl_connects_with_both_protocol_versions_and_needs_a_certificate() {
         }
     }
 }
+
+#[test]
+fn the_end_of_an_authority_is_announced() {
+    let site = Site::new();
+    for (validity, expected) in [(CURRENT, ""), ("-days 3", "tls-expiring"), (EXPIRED, "tls-unusable")] {
+        let root = site.key("root").self_signed_for(validity).unwrap();
+        let settings = site.settings(&site.issue("host", &root, ""), &[&root]);
+        let mut subject = observe::Subject::new(observe::Kind::Cluster, "lab", "");
+        tls::Context::raise(Loader::default().load(&settings), &mut subject, "");
+        assert_eq!(subject.conditions.iter().map(|raised| &*raised.code).collect::<String>(), expected);
+    }
+}
