@@ -16,6 +16,7 @@ const ALONE: &str = "ours, no peer";
 const ALONE_NBD: &str = "ours NBD, no peer";
 const MIRRORED: &str = "ours, mirrored";
 const MIRRORED_NBD: &str = "ours NBD, mirrored";
+const ENCRYPTED_NBD: &str = "ours NBD, TLS";
 const SLOW_ALONE: &str = "slow disk, no peer";
 const SLOW_MIRRORED: &str = "slow disk, mirrored";
 
@@ -25,6 +26,7 @@ const OURS: &[(&str, Frontend, u32)] = &[
     (ALONE_NBD, Frontend::Nbd, 1),
     (MIRRORED, Frontend::Device, 0),
     (MIRRORED_NBD, Frontend::Nbd, 0),
+    (ENCRYPTED_NBD, Frontend::Nbd, 5),
     (SLOW_ALONE, Frontend::SlowNbd, 3),
     (SLOW_MIRRORED, Frontend::SlowNbd, 2),
 ];
@@ -55,6 +57,7 @@ const RATIOS: &[Ratio] = &[
     Ratio { of: ALONE, to: "qemu FUSE", goals: &[] },
     Ratio { of: MIRRORED_NBD, to: ALONE_NBD, goals: &[(WRITE_32, 0.7), (BIG_WRITE, 0.85), (BIG_READ, 0.85)] },
     Ratio { of: MIRRORED, to: ALONE, goals: &[(WRITE_32, 0.7), (BIG_WRITE, 0.6)] },
+    Ratio { of: ENCRYPTED_NBD, to: MIRRORED_NBD, goals: &[] },
     Ratio { of: SLOW_MIRRORED, to: SLOW_ALONE, goals: &[(WRITE_32, 0.7)] },
 ];
 

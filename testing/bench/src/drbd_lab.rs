@@ -1,5 +1,5 @@
 //! A lab with two DRBD servers. `r0` is replicated and `r1` has no peer; `r2` and `r3` are their counterparts
-//! on slow disks. The first server is Primary of all four.
+//! on slow disks. `r5` is like `r0`, with TLS. The first server is Primary of them all.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
@@ -41,20 +41,30 @@ impl DrbdLab {
                 &format!("mkdir -p /etc/drbd.d; cat >/etc/drbd.d/bench.res <<'END'\n{CONFIGURATION}END"),
             )?;
         }
+        let certificates: String =
+            lab.sh(HUGE, "cd /root; lockstep tls create made drbd0 drbd1 >&2; tar cz made | base64 -w0")?;
         for server in ["drbd0", "drbd1"] {
+            lab.sh(
+                server,
+                &format!(
+                    "cd /root; echo {} | base64 -d | tar xz; lockstep tls install made/{server}",
+                    certificates.trim()
+                ),
+            )?;
             // Use raw volumes, so that the lab's store does not affect the results.
             lab.attach(server, server, "raw", "/dev/xvdb")?;
             lab.attach(server, &format!("{server}-plain"), "raw", "/dev/xvdd")?;
+            lab.attach(server, &format!("{server}-tls"), "raw", "/dev/xvdh")?;
             slow_volume(&lab, server, &format!("{server}-slow"), "/dev/xvde")?;
             lab.install(server, &std::env::current_exe()?, "bench")?;
-            lab.sh(server, "for r in r0 r2; do drbdadm create-md --force $r && drbdadm up $r; done")?;
+            lab.sh(server, "for r in r0 r2 r5; do drbdadm create-md --force $r && drbdadm up $r; done")?;
         }
         lab.attach("drbd0", "alone", "raw", "/dev/xvdc")?;
         slow_volume(&lab, "drbd0", "alone-slow", "/dev/xvdf")?;
         let alone = "drbdadm create-md --force $r && drbdadm up $r && drbdadm primary --force $r";
         lab.sh("drbd0", &format!("for r in r1 r3; do {alone}; done"))?;
         let mirrored = Self(lab);
-        for resource in ["r0", "r2"] {
+        for resource in ["r0", "r2", "r5"] {
             mirrored.await_state(resource, "Connected", "Inconsistent/Inconsistent")?;
             mirrored.0.sh("drbd0", &format!("drbdadm primary --force {resource}"))?;
             mirrored.await_state(resource, "Connected", "UpToDate/UpToDate")?;
@@ -200,5 +210,12 @@ resource r4 {
   device /dev/drbd4; disk /dev/xvdg; meta-disk internal;
   on huge { address 172.16.16.2:7792; }
   on drbd1 { address 172.16.16.3:7792; }
+}
+resource r5 {
+  device /dev/drbd5; disk /dev/xvdh; meta-disk internal;
+  net { tls yes; }
+  disk { resync-rate 4G; c-plan-ahead 0; }
+  on drbd0 { address 172.16.16.4:7793; }
+  on drbd1 { address 172.16.16.3:7793; }
 }
 ";

@@ -465,6 +465,9 @@ pub struct NetOptions {
     pub csums_after_crash_only: bool,
     /// The digest for online verify. Empty disables online verify.
     pub verify_alg: String,
+    /// Both sockets use TLS with the node's certificate. It is sent only if set, because release 0.1.0 refuses the field.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub tls: bool,
 }
 
 impl Default for NetOptions {
@@ -498,6 +501,7 @@ impl Default for NetOptions {
             csums_alg: String::new(),
             csums_after_crash_only: false,
             verify_alg: String::new(),
+            tls: false,
         }
     }
 }

@@ -286,6 +286,7 @@ pub fn net_options_over(mut options: NetOptions, settings: &[Setting], node: &st
     take_text(settings, "csums-alg", &mut options.csums_alg);
     take_flag(settings, "csums-after-crash-only", &mut options.csums_after_crash_only);
     take_text(settings, "verify-alg", &mut options.verify_alg);
+    take_flag(settings, "tls", &mut options.tls);
     options
 }
 

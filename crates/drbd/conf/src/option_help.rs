@@ -34,6 +34,7 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
     ("verify-alg", "Hash algorithm with which `verify` compares blocks"),
     ("use-rle", "Run-length encode bitmaps"),
     ("socket-check-timeout", "How long to wait before checking that a new connection is alive"),
+    ("tls", "Encrypt the connection with the certificates of `lockstep tls`; the peer must be Lockstep"),
     ("size", "Size of the device, if it should be smaller than the disk"),
     ("on-io-error", "What to do when the disk fails"),
     ("fencing", "Whether a lost peer must be fenced before this node continues alone"),

@@ -158,7 +158,6 @@ pub const ONLY_IN_9: &[&str] = &[
     "rdma-ctrl-sndbuf-size",
     "resync-without-replication",
     "tiebreaker",
-    "tls",
     "tls-certificate",
     "tls-keyring",
     "tls-privkey",
@@ -303,6 +302,7 @@ pub static OPTIONS: &[OptionDef] = &[
     net("verify-alg", text(SECRET_BYTES_MAX)).syncer(),
     net("use-rle", flag(true)).syncer(),
     net("socket-check-timeout", tenths(0, 300, 0)),
+    net("tls", flag(false)),
     disk("size", number(0, 2 << 40, 0, Scale::Sectors, "sectors")),
     disk("max-bio-bvecs", count(0, 128, 0)).no_effect(OBSOLETE),
     disk("on-io-error", Kind::Choice(&[("detach", 2), ("pass_on", 0), ("call-local-io-error", 1)])),
@@ -366,7 +366,8 @@ mod tests {
     #[test]
     fn defaults_agree_with_the_engine() {
         let disk = serde_json::to_value(DiskOptions::default()).unwrap();
-        let net = serde_json::to_value(NetOptions::default()).unwrap();
+        let mut net = serde_json::to_value(NetOptions::default()).unwrap();
+        net["tls"] = NetOptions::default().tls.into();
         let resource = serde_json::to_value(ResourceOptions::default()).unwrap();
         let is_the_engines = |section| !matches!(section, Section::Startup | Section::Handlers);
         for option in

@@ -1,5 +1,7 @@
 //! TCP sockets to the peer, with a send queue that is written in as few system calls as possible.
 
+mod encryption;
+
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
@@ -8,6 +10,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use drbd_engine::event::SocketOptions;
 use socket2::{Domain, Protocol, SockAddr, Socket, Type};
 
+use self::encryption::Encryption;
 use crate::driver::{BitmapPackets, Chunk};
 use crate::reactor::Interest;
 
@@ -16,6 +19,9 @@ const SEGMENTS_MAX: usize = 64;
 
 /// How much of a bitmap one flush encodes. A fast peer would otherwise keep the thread from answering pings.
 const BITMAP_PACKETS_PER_FLUSH: usize = 64;
+
+/// Large enough that a burst of other callers does not make the kernel drop the peer's attempt.
+const BACKLOG: i32 = 1024;
 
 #[derive(Debug)]
 enum Segment {
@@ -38,7 +44,9 @@ impl Segment {
 /// A connected, non-blocking socket and its send queue.
 #[derive(Debug)]
 pub struct PeerSocket {
-    fd: OwnedFd,
+    fd: Socket,
+    encryption: Option<Box<Encryption>>,
+    has_received: bool,
     queue: VecDeque<Segment>,
     /// Bytes of the first queued buffer that have already been sent.
     sent: usize,
@@ -58,7 +66,9 @@ impl PeerSocket {
     /// Wraps a connected, non-blocking socket.
     pub fn new(fd: OwnedFd) -> Self {
         Self {
-            fd,
+            fd: fd.into(),
+            encryption: None,
+            has_received: false,
             queue: VecDeque::new(),
             sent: 0,
             draining: false,
@@ -67,6 +77,20 @@ impl PeerSocket {
             reported_blocked: false,
             made_progress: false,
         }
+    }
+
+    /// Passes all traffic through `session`. It must be called before the first flush or read.
+    pub fn encrypt_with(&mut self, session: tls::Session) {
+        self.encryption = Some(Box::new(Encryption::new(session)));
+    }
+
+    /// Whether decrypted bytes wait to be read. epoll does not know of them.
+    pub fn has_unread(&self) -> bool {
+        self.encryption.as_deref().is_some_and(Encryption::has_unread)
+    }
+
+    pub fn is_encrypted(&self) -> bool {
+        self.encryption.is_some()
     }
 
     pub fn descriptor(&self) -> BorrowedFd<'_> {
@@ -85,14 +109,14 @@ impl PeerSocket {
 
     /// Whether the send queue is empty.
     pub fn is_empty(&self) -> bool {
-        self.queue.is_empty()
+        self.queue.is_empty() && !self.encryption.as_deref().is_some_and(Encryption::has_unsent)
     }
 
     /// Reports what has happened to the send queue since the last call, for the DRBD state machine:
     /// `Some(true)` if sending has become blocked, or is still blocked although some bytes went out;
     /// `Some(false)` if it is no longer blocked; `None` if there is nothing new.
     pub fn take_blocked_change(&mut self) -> Option<bool> {
-        let is_blocked = self.full && !self.queue.is_empty();
+        let is_blocked = self.full && !self.is_empty();
         let is_change = is_blocked != self.reported_blocked || (is_blocked && self.made_progress);
         self.reported_blocked = is_blocked;
         self.made_progress = false;
@@ -114,7 +138,10 @@ impl PeerSocket {
         if cork {
             rustix::net::sockopt::set_tcp_cork(&self.fd, false)?;
         }
-        let is_empty = sent?;
+        let is_empty: bool = match sent {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => false,
+            sent => sent?,
+        };
         self.full = !is_empty;
         Ok(is_empty)
     }
@@ -140,13 +167,13 @@ impl PeerSocket {
                 *slot = IoSlice::new(&bytes[std::mem::take(&mut skip)..]);
                 count += 1;
             }
-            match rustix::io::writev(&self.fd, &slices[..count]) {
-                Ok(written) => self.advance(written),
-                Err(rustix::io::Errno::AGAIN) => return Ok(false),
-                Err(rustix::io::Errno::INTR) => {}
-                Err(error) => return Err(error.into()),
-            }
+            let written: usize = match &mut self.encryption {
+                Some(encryption) => encryption.write(&self.fd, &slices[..count])?,
+                None => rustix::io::retry_on_intr(|| rustix::io::writev(&self.fd, &slices[..count]))?,
+            };
+            self.advance(written);
         }
+        self.encryption.iter_mut().try_for_each(|encryption| encryption.flush(&self.fd))?;
         Ok(true)
     }
 
@@ -168,8 +195,16 @@ impl PeerSocket {
     ///
     /// # Errors
     /// `WouldBlock` if no data is available; any other error means that the connection is broken.
-    pub fn read(&self, space: &mut [u8]) -> io::Result<usize> {
-        Ok(rustix::io::read(&self.fd, space)?)
+    pub fn read(&mut self, space: &mut [u8]) -> io::Result<usize> {
+        if let Some(encryption) = &mut self.encryption {
+            return encryption.read(&self.fd, space);
+        }
+        let length: usize = rustix::io::read(&self.fd, &mut *space)?;
+        if !std::mem::replace(&mut self.has_received, true) && tls::is_tls_record(&space[..length]) {
+            let _ = self.fd.send(&tls::Session::MISMATCH_ALERT);
+            return Err(tls::Error::PeerUsesTls.into());
+        }
+        Ok(length)
     }
 }
 
@@ -231,7 +266,7 @@ pub fn listen(local: SocketAddr, options: SocketOptions) -> io::Result<Socket> {
     set_buffers(&socket, options)?;
     socket.set_reuse_address(true)?;
     socket.bind(&SockAddr::from(local))?;
-    socket.listen(5)?;
+    socket.listen(BACKLOG)?;
     Ok(socket)
 }
 

@@ -12,11 +12,36 @@ use observe::{Kind, Progress, Subject, condition, metric};
 pub struct Reporter {
     /// Minors whose last handshake detected a split brain. DRBD's own state shows only `StandAlone`.
     pub split_brains: BTreeSet<u32>,
+    /// Why TLS has last failed, since the resource was last connected or StandAlone.
+    tls_failure: Option<String>,
 }
 
 impl Reporter {
+    /// Records a TLS failure. Only the first of a series is logged.
+    pub fn tls_failed(&mut self, why: &tls::Error) {
+        if self.tls_failure.replace(why.to_string()).is_none() {
+            tracing::error!(%why, "TLS with the DRBD peer failed; check `tls yes` and `lockstep tls status` on both nodes");
+        }
+    }
+
+    /// Like [`Self::subjects`], with the state of the link's encryption.
+    pub fn report(&mut self, resource: &ResourceStatus, is_encrypted: bool) -> Vec<Subject> {
+        let mut subjects: Vec<Subject> = self.subjects(resource);
+        let Some(peer) = resource.addresses.map(|(_, peer)| peer.ip().to_string()) else { return subjects };
+        for subject in &mut subjects {
+            if resource.connection.is_connected() {
+                tls::node::set_link(subject, &peer, is_encrypted);
+            }
+            self.tls_failure.iter().for_each(|why| subject.raise_for(&condition::TLS_FAILED, &peer, why));
+        }
+        subjects
+    }
+
     /// Describes each volume of the resource as one entry (subject) of `lockstep status`.
-    pub fn subjects(&mut self, resource: &ResourceStatus) -> Vec<Subject> {
+    fn subjects(&mut self, resource: &ResourceStatus) -> Vec<Subject> {
+        if resource.connection.is_connected() || resource.connection == C::StandAlone {
+            self.tls_failure = None;
+        }
         let devices = &resource.devices;
         self.split_brains
             .retain(|minor| devices.iter().any(|d| d.minor == *minor && !d.connection.is_connected()));
@@ -52,6 +77,10 @@ fn describe(resource: &ResourceStatus, device: &DeviceStatus, is_split: bool) ->
     subject.set("peer_role", peer_role);
     subject.set("disk", disk);
     subject.set("peer_disk", peer_disk);
+    if let Some((own, peer)) = resource.addresses {
+        subject.set("address", own);
+        subject.set("peer_address", peer);
+    }
     if is_split {
         let changed = bytes(device.counters.out_of_sync_kib << 10);
         let reason = format!("both nodes were Primary while disconnected; {changed} changed here");

@@ -240,6 +240,7 @@ impl ResourceThread {
                     Completion::Ready(key) => self.ready(key),
                 }
             }
+            self.sockets_with_unread().collect::<Vec<u64>>().into_iter().for_each(|id| self.read_socket(id));
             self.tick();
         }
         let stopped = self.stopping.take();
@@ -281,7 +282,8 @@ impl ResourceThread {
         let listen =
             (ports.listening.is_some() && ports.listener.is_none()).then_some(Duration::from_secs(1));
         let pause: Option<Duration> = ports.frontends.values().filter_map(ServedFrontend::pause_left).min();
-        [engine, connect, listen, pause].into_iter().flatten().min()
+        let unread: Option<Duration> = self.sockets_with_unread().next().map(|_| Duration::ZERO);
+        [engine, connect, listen, pause, unread].into_iter().flatten().min()
     }
 
     /// Fires the timeouts of the connection attempt and of the engine.

@@ -3,7 +3,7 @@
 //! Upstream: `check_net_options`, `alloc_crypto`, `drbd_adm_net_opts` (drbd_nl.c), `receive_SyncParam`
 //! (drbd_receiver.c).
 
-use drbd_api::admin::{NetOptions, ReplicationProtocol};
+use drbd_api::admin::{NetOptions, Refusal, ReplicationProtocol};
 use drbd_api::code;
 use drbd_format::auth::{CramHmac, Digest};
 use drbd_format::names::ConnectionState as C;
@@ -48,6 +48,12 @@ impl Resource {
         let Some(old) = self.connection.configuration().map(|c| c.options.clone()) else {
             return self.reply(ticket, Err(refused(code::NO_NET_CONFIG)));
         };
+        if old.tls != options.tls {
+            let detail: &str =
+                "`tls` needs a new connection: make one node Secondary, then disconnect and connect";
+            return self
+                .reply(ticket, Err(Refusal { code: code::NET_CONFIGURED, detail: detail.to_owned() }));
+        }
         if let Some(error_code) =
             self.net_options_change_error(&old, &options).or_else(|| validation_error(&options))
         {

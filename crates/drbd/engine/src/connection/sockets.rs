@@ -41,6 +41,7 @@ pub struct Sockets {
     /// The sockets that this node initiated.
     dialled: Vec<SocketId>,
     resolves_conflicts: bool,
+    has_seen_foreign_caller: bool,
 }
 
 impl Sockets {
@@ -145,8 +146,14 @@ impl Sockets {
         }
     }
 
+    /// Records a caller that does not speak DRBD, and returns whether it is the first since the last connection.
+    pub fn note_foreign_caller(&mut self) -> bool {
+        !std::mem::replace(&mut self.has_seen_foreign_caller, true)
+    }
+
     /// Removes all sockets, and returns them for the caller to close.
     pub fn take_all(&mut self) -> Vec<SocketId> {
+        self.has_seen_foreign_caller = false;
         self.unidentified
             .drain(..)
             .map(|(socket, _)| socket)

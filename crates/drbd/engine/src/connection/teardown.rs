@@ -42,8 +42,11 @@ impl Resource {
     }
 
     pub(crate) fn malformed_packet(&mut self, socket: SocketId, why: &str) {
-        self.ctx.log(Level::Error, format_args!("malformed packet: {why}"));
-        if self.connection.sockets.remove_unidentified(socket) {
+        let is_unidentified: bool = self.connection.sockets.remove_unidentified(socket);
+        if !is_unidentified || self.connection.sockets.note_foreign_caller() {
+            self.ctx.log(Level::Error, format_args!("malformed packet: {why}"));
+        }
+        if is_unidentified {
             return self.close_socket(socket, false);
         }
         if self.connection.sockets.has_role(socket) {

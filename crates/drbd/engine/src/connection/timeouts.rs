@@ -37,6 +37,11 @@ impl Resource {
         self.connection.configuration().is_none_or(|c| c.options.tcp_cork)
     }
 
+    /// Whether the driver must encrypt the sockets (`tls`).
+    pub fn wants_tls(&self) -> bool {
+        self.connection.configuration().is_some_and(|c| c.options.tls)
+    }
+
     /// Sends a ping, unless one is already unanswered.
     pub(crate) fn ping(&mut self) {
         if self.connection.keepalive.start_ping(self.ctx.now) {

@@ -16,7 +16,11 @@ impl Registry {
         let subjects = |entry: &ResourceEntry| {
             let mut subjects =
                 entry.thread.request(resource_thread::ThreadCommand::Report).unwrap_or_default();
-            subjects.iter_mut().for_each(|subject| entry.recovery.describe(subject));
+            for subject in &mut subjects {
+                entry.recovery.describe(subject);
+                // This reads files, which must not hold up the resource's thread.
+                tls::NodeTls::system().report(subject, tls::node::links(subject));
+            }
             subjects
         };
         entries.iter().flat_map(subjects).collect()

@@ -229,7 +229,15 @@ impl ResourceThread {
                 let _ = reply.send(status);
             }
             ThreadCommand::Report(reply) => {
-                let _ = reply.send(self.driver.ports.reporter.subjects(&self.driver.engine.status()));
+                let status: ResourceStatus = self.driver.engine.status();
+                let is_encrypted: bool = self.is_encrypted();
+                let mut subjects: Vec<observe::Subject> =
+                    self.driver.ports.reporter.report(&status, is_encrypted);
+                for (subject, device) in subjects.iter_mut().zip(&status.devices) {
+                    let all = self.driver.ports.frontends.values();
+                    ServedFrontend::measure(all.filter(|served| served.volume() == device.volume), subject);
+                }
+                let _ = reply.send(subjects);
             }
             ThreadCommand::SetEventLog(event_log) => self.event_log = Some(event_log),
             ThreadCommand::Drain(reply) => {

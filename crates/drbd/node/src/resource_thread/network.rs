@@ -1,9 +1,13 @@
 //! The listener, the connection attempt and the sockets to the peer.
 
 use std::io;
+use std::net::Ipv4Addr;
+use std::sync::Arc;
 
 use drbd_engine::event::{Event, SocketId};
+use logging::LogLimit;
 use socket2::Socket;
+use tls::{Mode, NodeTls};
 
 use super::{ConnectAttempt, ResourceThread, SystemPorts, key};
 use crate::peer_socket::{self, PeerSocket};
@@ -11,6 +15,11 @@ use crate::reactor::Interest;
 
 /// Maximum bytes read from one socket per loop iteration, so that the disk works while more is received.
 const READ_BYTES_PER_TURN: usize = 256 << 10;
+
+/// Maximum connections accepted per loop iteration, so that a flood of them does not delay replication.
+const ACCEPTS_PER_TURN: usize = 16;
+
+static REFUSALS: LogLimit = LogLimit::new();
 
 impl ResourceThread {
     /// Writes queued data to the replication sockets. Returns true if this caused an event for the DRBD state
@@ -81,13 +90,15 @@ impl ResourceThread {
     }
 
     pub(super) fn accept(&mut self) {
-        loop {
+        for _ in 0..ACCEPTS_PER_TURN {
             let ports = &mut self.driver.ports;
             let (Some(listener), Some((_, peer, _))) = (&ports.listener, ports.listening) else { return };
             let Ok((socket, from)) = listener.accept() else { return };
             let from = from.as_socket();
             if from.map(|a| a.ip()) != Some(peer.ip()) {
-                tracing::warn!(?from, "refused a connection from an address that is not the peer's");
+                if REFUSALS.admits(from, peer) {
+                    tracing::warn!(?from, "refused a connection from an address that is not the peer's");
+                }
                 continue;
             }
             self.connected(socket, false);
@@ -123,12 +134,44 @@ impl ResourceThread {
         }
         ports.sockets.insert(id, PeerSocket::new(socket.into()));
         self.driver.opened(SocketId(id), outgoing);
+        if let Err(why) = self.start_tls(id, outgoing) {
+            self.driver.ports.reporter.tls_failed(&why);
+            self.socket_closed(id);
+        }
+    }
+
+    /// Starts TLS on a new socket, if the engine has kept it and the resource or the node demands TLS.
+    fn start_tls(&mut self, id: u64, outgoing: bool) -> Result<(), tls::Error> {
+        let Some(socket) = self.driver.ports.sockets.get_mut(&id) else { return Ok(()) };
+        let node: &NodeTls = NodeTls::system();
+        if self.driver.engine.wants_tls() || node.mode() == Mode::Required {
+            let context: Arc<tls::Context> = node.context().inspect_err(|_| {
+                let _ = rustix::io::write(socket.descriptor(), &tls::Session::NOT_READY_ALERT);
+            })?;
+            // The server's name is not checked.
+            socket.encrypt_with(if outgoing {
+                context.connect(Ipv4Addr::UNSPECIFIED.into())?
+            } else {
+                context.accept()?
+            });
+        }
+        Ok(())
+    }
+
+    /// The sockets with decrypted bytes that the engine is ready for.
+    pub(super) fn sockets_with_unread(&self) -> impl Iterator<Item = u64> {
+        let sockets = self.driver.ports.sockets.iter();
+        sockets.filter(|(_, socket)| socket.has_unread() && socket.watched.readable).map(|(id, _)| *id)
+    }
+
+    pub(super) fn is_encrypted(&self) -> bool {
+        self.driver.ports.sockets.values().all(|socket| socket.is_encrypted() || socket.draining)
     }
 
     pub(super) fn read_socket(&mut self, id: u64) {
         let mut left = READ_BYTES_PER_TURN;
         while left > 0 {
-            let read = |ports: &mut SystemPorts, space: &mut [u8]| match ports.sockets.get(&id) {
+            let read = |ports: &mut SystemPorts, space: &mut [u8]| match ports.sockets.get_mut(&id) {
                 Some(socket) => socket.read(space),
                 None => Err(io::ErrorKind::NotConnected.into()),
             };
@@ -139,7 +182,12 @@ impl ResourceThread {
                 Ok(Some((bytes, true))) => left = left.saturating_sub(bytes),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(_) => return self.socket_closed(id),
+                Err(error) => {
+                    if let Some(why) = tls::Error::within(&error) {
+                        self.driver.ports.reporter.tls_failed(why);
+                    }
+                    return self.socket_closed(id);
+                }
             }
         }
     }

@@ -33,6 +33,12 @@ pub(super) struct ServedFrontend {
     intake: Intake,
     in_flight: usize,
     in_flight_bytes: u64,
+    completed: u64,
+    /// The integral of `in_flight` up to `counted_until`, which is the sum of the requests' latencies.
+    request_time: Duration,
+    counted_until: Instant,
+    /// `in_flight` at that time.
+    counted: usize,
     removal_reply: Option<Sender<Option<Boxed>>>,
 }
 
@@ -47,6 +53,10 @@ impl ServedFrontend {
             intake: Intake::Open,
             in_flight: 0,
             in_flight_bytes: 0,
+            completed: 0,
+            request_time: Duration::ZERO,
+            counted_until: Instant::now(),
+            counted: 0,
             removal_reply: None,
         })
     }
@@ -69,9 +79,26 @@ impl ServedFrontend {
     }
 
     pub fn complete(&mut self, id: RequestId, buffer_bytes: u64, outcome: Result<Option<Buffer>, Fault>) {
+        self.completed += 1;
         self.in_flight -= 1;
         self.in_flight_bytes -= buffer_bytes;
         self.front.complete(id, outcome);
+    }
+
+    /// Runs once a turn, because reading the clock can be a system call.
+    fn count_time(&mut self) {
+        let now: Instant = Instant::now();
+        self.request_time += (now - self.counted_until) * self.counted as u32;
+        (self.counted_until, self.counted) = (now, self.in_flight);
+    }
+
+    /// Records the number and the total time of the requests to a volume's frontends.
+    pub fn measure<'a>(frontends: impl Iterator<Item = &'a Self>, subject: &mut observe::Subject) {
+        let (count, time): (u64, Duration) = frontends.fold((0, Duration::ZERO), |(count, time), served| {
+            (count + served.completed, time + served.request_time)
+        });
+        subject.measure(&observe::metric::MIRROR_REQUESTS, count);
+        subject.measure(&observe::metric::MIRROR_REQUEST_MICROSECONDS, time.as_micros() as u64);
     }
 
     pub fn pages(&self, id: RequestId) -> Option<ublk::Pages> {
@@ -81,6 +108,9 @@ impl ServedFrontend {
     /// Sends the replies, and ends a pause if that is due.
     pub fn end_turn(&mut self, reactor: &mut Reactor) {
         self.front.send_replies();
+        if self.counted != self.in_flight {
+            self.count_time();
+        }
         if self.pause_left().is_some_and(|left| left.is_zero() || self.in_flight_bytes < IN_FLIGHT_BYTES_MAX)
         {
             let watched: io::Result<()> = reactor.watch(self.key, self.front.as_fd(), Interest::READ);

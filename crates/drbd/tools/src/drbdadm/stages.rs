@@ -5,7 +5,7 @@
 
 use std::path::Path;
 
-use drbd_api::admin::{Configuration, ConfiguredConnection, ConfiguredMinor};
+use drbd_api::admin::{Configuration, ConfiguredConnection, ConfiguredMinor, NetOptions};
 use drbd_api::status::ResourceStatus;
 use drbd_conf::effective;
 use drbd_format::names::{ConnectionState, DiskState};
@@ -167,11 +167,14 @@ impl<'c> Stages<'c> {
             return Ok(());
         };
         let addresses = [ends.local, ends.peer].map(|host| host.address.as_ref().map(|a| a.to_socket_addr()));
-        if addresses != [Some(running.local), Some(running.peer)] {
+        let wanted: NetOptions = effective::net_options(&selected.resource.sections.net, plan.node);
+        // Disconnecting two Primaries causes fencing or a split brain, so that change is left for the daemon to refuse.
+        let switches_tls: bool = running.options.tls != wanted.tls && !running.options.allow_two_primaries;
+        if switches_tls || addresses != [Some(running.local), Some(running.peer)] {
             self.net_prerequisites
                 .push(Step::DisconnectOld(selected.resource, [running.local, running.peer]));
             self.net.push(Step::Connect(ends, plan.connect_params));
-        } else if running.options != effective::net_options(&selected.resource.sections.net, plan.node) {
+        } else if running.options != wanted {
             self.net.push(Step::NetOptions(ends));
         }
         Ok(())

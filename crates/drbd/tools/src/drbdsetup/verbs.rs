@@ -228,7 +228,7 @@ mod tests {
     const ORIGINAL: &str = "/lib/drbd/drbdsetup-84";
 
     /// Compares each command's usage text with that of the installed drbdsetup. Two differences are expected:
-    /// `status --json` is Lockstep's addition, and `connect` has more arguments in drbd-utils 9.22.
+    /// `--json` and `--tls` are Lockstep's additions, and `connect` has more arguments in drbd-utils 9.22.
     #[test]
     fn usages_match_drbd_utils() {
         if !Path::new(ORIGINAL).exists() {
@@ -240,7 +240,10 @@ mod tests {
             let theirs = String::from_utf8(output.stdout).unwrap();
             // Compare words, because upstream's longer program name moves the line breaks.
             let words = |text: &str| -> Vec<String> {
-                text.split_whitespace().filter(|word| *word != "[--json]").map(str::to_owned).collect()
+                text.split_whitespace()
+                    .filter(|word| !["[--json]", "[--tls={yes|no}]"].contains(word))
+                    .map(str::to_owned)
+                    .collect()
             };
             assert_eq!(words(&verb.usage()), words(&theirs.replace("drbdsetup-84", "drbdsetup")));
         }
