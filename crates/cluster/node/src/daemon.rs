@@ -1,7 +1,7 @@
 //! Start-up, threads and shutdown of the cluster daemon and the witness daemon.
 
 use std::io;
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -14,6 +14,7 @@ use control::{ControlError, Server, readiness};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
+use crate::channel::Channels;
 use crate::dlm::{ClusterInfoError, DlmService};
 use crate::key::{self, KeyError};
 use crate::links::StartError;
@@ -100,7 +101,8 @@ pub fn run_node(has_corosync: bool, has_dlm_controld: bool) -> Result<(), Daemon
     };
     let view_store = ViewStore::new(Path::new("/"), "node");
     let [last_write_view] = view_store.read()?;
-    let (node, losses) = Node::start(settings, Arc::clone(&codec), has_corosync, last_write_view)?;
+    let channels: Arc<Channels> = Arc::new(Channels::new(Arc::clone(&codec), tls::NodeTls::system()));
+    let (node, losses) = Node::start(settings, codec, Arc::clone(&channels), has_corosync, last_write_view)?;
     let node = Arc::new(node);
     if let Some(disk) = disk {
         // Not joined at shutdown, because a hung disk would block it.
@@ -116,10 +118,10 @@ pub fn run_node(has_corosync: bool, has_dlm_controld: bool) -> Result<(), Daemon
             None => DlmService::new(node.id(), node.all_addresses(), write_lease),
         }
     };
-    let resources = ResourceService::new(Arc::clone(&node), Arc::clone(&codec), Arc::clone(&dlm))?;
-    let coordinator = Coordinator::new(Arc::clone(&node), codec);
+    let resources = ResourceService::new(Arc::clone(&node), Arc::clone(&channels), Arc::clone(&dlm))?;
+    let coordinator = Coordinator::new(Arc::clone(&node), Arc::clone(&channels));
     let listen =
-        |address| TcpListener::bind(address).map_err(|source| DaemonError::Listen { address, source });
+        |address| crate::admission::listen(address).map_err(|source| DaemonError::Listen { address, source });
     let watchdog = node.watchdog().map(watchdog::open).transpose()?;
     let listeners = node.addresses().map(listen).collect::<Result<Vec<_>, _>>()?;
     let sockets =
@@ -127,7 +129,7 @@ pub fn run_node(has_corosync: bool, has_dlm_controld: bool) -> Result<(), Daemon
     let [membership_server, resources_server, dlm_server] =
         [bind(&sockets[0])?, bind(&sockets[1])?, bind(&sockets[2])?];
     let mut signals = Signals::new([SIGTERM, SIGINT])?;
-    let _registration = register_status(&node, &resources, &dlm);
+    let _registration = register_status(&node, &resources, &dlm, Arc::clone(&channels));
     // The sockets are bound, so requests from now on will be answered.
     readiness::notify("READY=1");
     let (signalled, shutdown) = (signals.handle(), AtomicBool::new(false));
@@ -150,6 +152,7 @@ pub fn run_node(has_corosync: bool, has_dlm_controld: bool) -> Result<(), Daemon
         for listener in &listeners {
             scope.spawn(|| resources.listen(listener, shutdown));
         }
+        scope.spawn(|| channels.follow_mode(shutdown));
         scope.spawn(|| resources.guard(shutdown));
         scope.spawn(|| resources.keep_time(shutdown));
         scope.spawn(|| resources.report_lockspaces(shutdown));
@@ -199,13 +202,22 @@ fn register_status(
     node: &Arc<Node>,
     resources: &Arc<ResourceService>,
     dlm: &Arc<DlmService>,
+    channels: Arc<Channels>,
 ) -> observe::Registration {
     let (node, resources, dlm) = (Arc::clone(node), Arc::clone(resources), Arc::clone(dlm));
     let surveyor = Arc::clone(&resources);
     // Not joined at shutdown, because a hung coordinator would block it.
     std::thread::spawn(move || surveyor.survey());
+    let (member, caller): (Arc<Node>, Arc<Channels>) = (Arc::clone(&node), Arc::clone(&channels));
+    let peers = move || {
+        let others = member.membership().members.into_iter().filter(|(name, _)| name != member.own_name());
+        others.map(|(_, addresses)| addresses).collect()
+    };
+    std::thread::spawn(move || caller.survey(peers));
     observe::serve(observe::Program::Cluster, "", move || {
-        [vec![node.report()], resources.report(), dlm.report()].concat()
+        let (mut cluster, name) = (node.report(), |address| node.name_at(address));
+        channels.report(&mut cluster, name);
+        [vec![cluster], resources.report(), dlm.report(name)].concat()
     })
 }
 

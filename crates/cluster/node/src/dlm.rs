@@ -6,6 +6,7 @@
 
 mod admin;
 mod clients;
+mod connecting;
 mod controld;
 mod lowcomms;
 mod protocol;
@@ -27,8 +28,10 @@ use cluster_engine::dlm::{ClientId, LockspaceCommand, LockspaceUpdate, Manager, 
 use cluster_format::NodeId;
 use control::{Stopper, frame};
 
+use crate::admission::Admission;
 use crate::clock::now;
 use crate::node::new_incarnation;
+use crate::peer_tls::PeerTls;
 use controld::GroupState;
 pub use controld::{ClusterInfo, ClusterInfoError};
 use protocol::ProtocolError;
@@ -63,6 +66,8 @@ pub struct DlmService {
     /// Returns the time until which this node may write to shared storage (its write lease), in nanoseconds
     /// of `CLOCK_BOOTTIME`, and how often the node has been evicted from the cluster.
     write_lease: Box<dyn Fn() -> (u64, u64) + Send + Sync>,
+    tls: PeerTls,
+    admission: Arc<Admission>,
     state: Mutex<State>,
     /// Wakes the threads that wait for a change in what this node reports about its lockspaces.
     changed: Condvar,
@@ -93,8 +98,10 @@ struct State {
     send_connections: BTreeMap<NodeId, (u64, SendQueue)>,
     /// All open connections to nodes, by id.
     connections: BTreeMap<u64, (NodeId, SendQueue)>,
-    /// Nodes to which a connection attempt is in progress.
-    connecting: BTreeSet<NodeId>,
+    /// Those of `connections` on which a valid packet has arrived.
+    understood: BTreeMap<u64, NodeId>,
+    /// Nodes to which a connection attempt is in progress, and whether it may do without TLS.
+    connecting: BTreeSet<(NodeId, bool)>,
     clients: BTreeMap<ClientId, SendQueue>,
     /// The process id of each client.
     pids: BTreeMap<ClientId, u32>,
@@ -161,6 +168,7 @@ impl DlmService {
             reports: LockspaceReports::new(),
             send_connections: BTreeMap::new(),
             connections: BTreeMap::new(),
+            understood: BTreeMap::new(),
             connecting: BTreeSet::new(),
             clients: BTreeMap::new(),
             pids: BTreeMap::new(),
@@ -169,7 +177,17 @@ impl DlmService {
             events: VecDeque::new(),
         };
         let (state, changed) = (Mutex::new(state), Condvar::new());
-        Arc::new(Self { me, settings, has_corosync, write_lease, state, changed })
+        let tls: PeerTls = PeerTls::new(tls::NodeTls::system());
+        Arc::new(Self {
+            me,
+            settings,
+            has_corosync,
+            write_lease,
+            tls,
+            admission: Arc::default(),
+            state,
+            changed,
+        })
     }
 
     /// Whether the lock manager speaks `dlm_controld`'s protocol.

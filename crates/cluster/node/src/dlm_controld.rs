@@ -119,7 +119,7 @@ fn serve(
     }
     let reporter: Arc<DlmService> = Arc::clone(&dlm);
     let _registration: observe::Registration =
-        observe::serve(observe::Program::Cluster, "", move || reporter.report());
+        observe::serve(observe::Program::Cluster, "", move || reporter.report(|address| address.to_string()));
     readiness::notify("READY=1");
     if let Some(mut starter) = starter.take() {
         let _ = starter.write_all(READY.as_bytes());

@@ -13,6 +13,7 @@
 //!
 //! *Invariant:* a write lease is passed on only after its view has been persisted.
 
+mod admission;
 mod channel;
 mod client;
 mod clock;
@@ -28,6 +29,7 @@ mod key;
 mod links;
 mod membership;
 mod node;
+mod peer_tls;
 mod real_time;
 mod resources;
 mod roles;

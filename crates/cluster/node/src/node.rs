@@ -25,6 +25,7 @@ use cluster_format::{Heartbeat, Member, ViewId};
 use cluster_model::ClusterOptions;
 use units::Instant;
 
+use crate::channel::Channels;
 use crate::clock::now;
 use crate::links::{Links, StartError};
 use crate::membership::{MembershipBackend, is_lease_valid};
@@ -133,10 +134,11 @@ impl Node {
     pub fn start(
         settings: Settings,
         codec: Arc<Codec>,
+        channels: Arc<Channels>,
         has_corosync: bool,
         last_write_view: ViewId,
     ) -> Result<(Self, Receiver<Member>), StartError> {
-        let (id, links) = Links::open(&settings, Arc::clone(&codec), !has_corosync)?;
+        let (id, links) = Links::open(&settings, codec, !has_corosync)?;
         let backend = if has_corosync {
             let me = Member { node: id, incarnation: std::process::id().into() };
             MembershipBackend::Corosync(engine::Membership::new(settings.config(), me))
@@ -169,7 +171,7 @@ impl Node {
             findings: Vec::new(),
         };
         let (state, changed) = (Mutex::new(state), Condvar::new());
-        let (is_silent, fencer) = (AtomicBool::new(false), Fencer::new(codec));
+        let (is_silent, fencer) = (AtomicBool::new(false), Fencer::new(channels));
         Ok((Self { settings, id, links, state, changed, is_silent, fencer }, losses))
     }
 
@@ -438,6 +440,13 @@ impl Node {
     pub fn all_addresses(&self) -> BTreeMap<u32, Vec<IpAddr>> {
         let addresses = |id| self.links.addresses_of(id).iter().map(SocketAddr::ip).collect();
         self.settings.nodes.iter().map(|node| (node.id, addresses(node.id))).collect()
+    }
+
+    /// The name of the node with this address, or else the address.
+    pub fn name_at(&self, address: IpAddr) -> String {
+        let has_it =
+            |(id, _): &(u32, &str)| self.links.addresses_of(*id).iter().any(|own| own.ip() == address);
+        self.names().find(has_it).map_or_else(|| address.to_string(), |(_, name)| name.to_owned())
     }
 
     /// This node's name in the cluster configuration.

@@ -90,6 +90,11 @@ impl Codec {
         Self { digest, cipher: key.map(|key| XChaCha20Poly1305::new(&key.into())) }
     }
 
+    /// A codec that only compares the configuration digests, for use inside TLS.
+    pub fn without_key(&self) -> Self {
+        Self::new(self.digest, None)
+    }
+
     /// Builds the datagram for a heartbeat.
     pub fn encode_heartbeat(&self, heartbeat: &Heartbeat) -> Vec<u8> {
         self.seal(&[], &heartbeat.encode())

@@ -13,6 +13,7 @@ mod power_cuts;
 mod refusals;
 mod security;
 mod status;
+mod tls;
 mod tutorial;
 mod two_primaries;
 mod volumes;

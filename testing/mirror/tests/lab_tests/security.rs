@@ -205,7 +205,7 @@ impl Server {
         let ports = self.run(
             r#"ss -Hlntup | awk '!/glusterfsd/ { sub(/.*:/, "", $5); print $1 "/" $5 }' | sort -u | xargs"#,
         );
-        assert_eq!(ports.trim(), "tcp/21064 tcp/24007 tcp/5405 tcp/7788 tcp/900 udp/5405");
+        assert_eq!(ports.trim(), "tcp/21064 tcp/21065 tcp/24007 tcp/5405 tcp/7788 tcp/900 udp/5405");
     }
 
     fn capabilities_are_dropped(&self) {

@@ -87,14 +87,13 @@ impl DlmService {
         }
         state.addresses.extend(info.iter().map(|info| (self.me, vec![info.address])));
         let (own, port) = (state.addresses.get(&self.me).into_iter().flatten(), self.port());
-        let listeners = own.map(|address| {
-            TcpListener::bind((*address, port)).map(Arc::new).map_err(|source| AdminError::Listen {
-                address: *address,
-                port,
-                source,
-            })
+        let listeners = own.clone().map(|address| {
+            crate::admission::listen((*address, port).into())
+                .map(Arc::new)
+                .map_err(|source| AdminError::Listen { address: *address, port, source })
         });
-        let listeners = listeners.collect::<Result<Vec<_>, _>>()?;
+        let mut listeners: Vec<Arc<TcpListener>> = listeners.collect::<Result<_, _>>()?;
+        listeners.extend(own.filter_map(|address| self.bind_tls_port(*address)));
         let clients = Server::bind(&cluster_conf::dlm_client_socket())?;
         state.runs += 1;
         let number = state.runs;
@@ -120,6 +119,8 @@ impl DlmService {
         std::thread::spawn(move || clients.serve_streams(|peer, stream| dlm.serve_client(peer.pid, stream)));
         let dlm = Arc::clone(self);
         std::thread::spawn(move || dlm.run_timers(number));
+        let dlm: Arc<Self> = Arc::clone(self);
+        std::thread::spawn(move || dlm.upgrade_connections(number));
 
         Ok(())
     }

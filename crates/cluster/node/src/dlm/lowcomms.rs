@@ -4,24 +4,20 @@
 //! all of them.
 
 use std::collections::BTreeSet;
-use std::io;
-use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
-use std::os::fd::OwnedFd;
+use std::io::{self, Read};
 use std::sync::Arc;
-use std::time::Duration;
 
 use cluster_api::dlm::admin::LockspaceStatus;
 use cluster_format::NodeId;
 use cluster_format::dlm::{Malformed, PACKET_BYTES_MAX, Packet};
-use rustix::net::sockopt::{Timeout, set_socket_timeout};
-use rustix::net::{AddressFamily, RecvFlags, SocketFlags, SocketType, bind, connect, recv, socket_with};
+use logging::LogLimit;
+use tls::{Encryptor, Reader, Stream};
 
 use super::controld::GroupState;
 use super::send_queue::SendQueue;
 use super::{DlmService, RETRY_INTERVAL, State};
+use crate::admission::Ticket;
 use crate::channel;
-
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The size of the receive buffer of each connection.
 const READ_BYTES: usize = 16 * PACKET_BYTES_MAX;
@@ -29,56 +25,12 @@ const READ_BYTES: usize = 16 * PACKET_BYTES_MAX;
 /// The DLM protocol of Linux before 5.14.
 const VERSION_3_1: u32 = 0x0003_0001;
 
-fn connect_from(source: Option<IpAddr>, target: SocketAddr) -> io::Result<TcpStream> {
-    let Some(source) = source else { return TcpStream::connect_timeout(&target, CONNECT_TIMEOUT) };
-    let family: AddressFamily = if target.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
-    let socket: OwnedFd = socket_with(family, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;
-    bind(&socket, &SocketAddr::new(source, 0))?;
-    // The send timeout also limits connect(2).
-    set_socket_timeout(&socket, Timeout::Send, Some(CONNECT_TIMEOUT))?;
-    connect(&socket, &target)?;
-    set_socket_timeout(&socket, Timeout::Send, None)?;
-    Ok(socket.into())
-}
+/// A peer needs two, and a few broken ones may not have timed out yet.
+const CONNECTIONS_PER_NODE_MAX: usize = 8;
+
+static MALFORMED_PACKETS: LogLimit = LogLimit::new();
 
 impl DlmService {
-    /// Accepts connections from other nodes until the socket is shut down.
-    pub(super) fn listen(self: &Arc<Self>, listener: &TcpListener) {
-        while let Ok((stream, caller)) = listener.accept() {
-            let is_caller = |(node, addresses): (&NodeId, &Vec<IpAddr>)| {
-                addresses.contains(&caller.ip()).then_some(*node)
-            };
-            let found: Option<NodeId> = self.state().addresses.iter().find_map(is_caller);
-            let Some(node) = found.filter(|node| *node != self.me) else {
-                tracing::warn!(%caller, "rejected a DLM connection from a host that is not a cluster node; check the firewall for port 21064");
-                continue;
-            };
-            let dlm = Arc::clone(self);
-            std::thread::spawn(move || dlm.serve_connection(node, stream));
-        }
-    }
-
-    /// Starts connecting to `node` in the background, unless an attempt is in progress.
-    pub(super) fn connect(self: &Arc<Self>, state: &mut State, node: NodeId) {
-        if state.run.is_none() || !state.connecting.insert(node) {
-            return;
-        }
-        let dlm = Arc::clone(self);
-        let addresses: Vec<IpAddr> = state.addresses.get(&node).cloned().unwrap_or_default();
-        // The kernel accepts a connection only from the address that Corosync has for this node.
-        let source: Option<IpAddr> =
-            self.settings.as_ref().and_then(|_| state.addresses.get(&self.me)?.first().copied());
-        std::thread::spawn(move || {
-            let stream: Option<TcpStream> = addresses
-                .into_iter()
-                .find_map(|address| connect_from(source, (address, dlm.port()).into()).ok());
-            dlm.state().connecting.remove(&node);
-            if let Some(stream) = stream {
-                dlm.serve_connection(node, stream);
-            }
-        });
-    }
-
     /// On Corosync, rejects the peers that a recovery or a FIN handshake has long awaited without a connection. Call
     /// it every `RETRY_INTERVAL`.
     pub(super) fn watch_peers(self: &Arc<Self>, state: &mut State) {
@@ -107,55 +59,80 @@ impl DlmService {
         let (to_probe, timeout_s): (Vec<NodeId>, u64) = (peers.nodes_to_probe(), peers.timeout().as_secs());
         to_probe.into_iter().for_each(|node| self.connect(state, node));
         for node in overdue {
-            let why: String = format!(
+            let tls_failure: Option<String> =
+                state.addresses.get(&node).into_iter().flatten().find_map(|peer| self.tls.failure(peer));
+            let why: String = tls_failure.unwrap_or_else(|| format!(
                 "its DLM has not answered on TCP port {} for {timeout_s} s. It probably uses SCTP, which is unsupported; set protocol=tcp in /etc/dlm/dlm.conf on all nodes. Otherwise check the port and the firewall. Stop Corosync on this node before that one unmounts, or its kernel may hang",
                 self.port()
-            );
+            ));
             state.reject_peer(node, &why);
         }
     }
 
-    /// Serves a DLM connection to `node` until it closes. If it is the only connection to that node,
-    /// unacknowledged packets are first retransmitted on it.
-    fn serve_connection(self: &Arc<Self>, node: NodeId, stream: TcpStream) {
-        if stream.set_nodelay(true).and_then(|()| channel::enable_keepalive(&stream)).is_err() {
-            return;
-        }
-        let socket = Arc::new(OwnedFd::from(stream));
-        let queue = SendQueue::new(Arc::clone(&socket));
+    /// Serves a DLM connection to `node` until it closes. One with a `ticket` may come from any user of that host, so
+    /// nothing is sent on it before a packet has arrived.
+    pub(super) fn serve_connection(
+        self: &Arc<Self>,
+        node: NodeId,
+        stream: Stream,
+        ticket: Option<Ticket>,
+    ) -> io::Result<()> {
+        stream.socket().set_nodelay(true)?;
+        channel::enable_keepalive(stream.socket())?;
+        let (encryptor, reader): (Encryptor, Reader) = stream.split()?;
+        let queue: SendQueue =
+            SendQueue::encrypting(Arc::new(reader.socket().try_clone()?.into()), encryptor);
         let mut state = self.state();
-        if state.run.is_none() {
-            return;
+        if state.run.is_none() || state.tls_connection(node).is_some() && !queue.uses_tls() {
+            return Ok(());
         }
-        let number = state.allocate_id();
-        state.connections.insert(number, (node, queue.clone()));
-        if !state.send_connections.contains_key(&node) {
-            let unacked: Vec<u8> = state.manager.unacked(node).iter().flat_map(Packet::encode).collect();
-            queue.send(&unacked);
-            state.send_connections.insert(node, (number, queue));
+        if queue.uses_tls() {
+            state.close_connections_in_clear(node);
+        }
+        let number: u64 = state.allocate_id();
+        state.connections.insert(number, (node, queue));
+        if ticket.is_none() {
+            state.offer_for_sending(number);
         }
         drop(state);
-        if let Err(why) = self.receive_packets(node, &socket) {
-            tracing::error!(node, %why, "malformed DLM packet from a peer; stopped reading the connection. Check what sends to port 21064 on that node");
-            if let Malformed::Version(version) = why {
+        if let Err(why) = self.receive_packets(node, number, reader, ticket) {
+            if MALFORMED_PACKETS.admits(None, format_args!("{node} {why}")) {
+                tracing::error!(node, %why, "malformed DLM packet from a peer; stopped reading the connection. Check what sends to port 21064 on that node");
+            }
+            // Another program on a peer that has spoken the protocol must not get that peer rejected.
+            if let Malformed::Version(version) = why
+                && self.state().count_understood(node) == 0
+            {
                 let advice: &str = if version == VERSION_3_1 { "; it needs Linux 5.14 or later" } else { "" };
                 self.state().reject_peer(node, &format!("{why}{advice}"));
             }
         }
         let mut state = self.state();
         state.connections.remove(&number);
+        state.understood.remove(&number);
         if state.send_connections.get(&node).is_some_and(|(current, _)| *current == number) {
             state.send_connections.remove(&node);
+            // A new TLS connection may be impossible by now, and none in the clear is accepted beside this one.
+            if let Some(other) = state.tls_connection(node) {
+                state.offer_for_sending(other);
+            }
         }
+        Ok(())
     }
 
-    fn receive_packets(self: &Arc<Self>, node: NodeId, socket: &OwnedFd) -> Result<(), Malformed> {
+    fn receive_packets(
+        self: &Arc<Self>,
+        node: NodeId,
+        number: u64,
+        mut reader: Reader,
+        mut ticket: Option<Ticket>,
+    ) -> Result<(), Malformed> {
         let (mut bytes, mut filled) = (vec![0; READ_BYTES], 0);
         loop {
-            match recv(socket, &mut bytes[filled..], RecvFlags::empty()) {
-                Ok((0, _)) => return Ok(()),
-                Ok((more, _)) => filled += more,
-                Err(rustix::io::Errno::INTR) => continue,
+            match reader.read(&mut bytes[filled..]) {
+                Ok(0) => return Ok(()),
+                Ok(more) => filled += more,
+                Err(why) if why.kind() == io::ErrorKind::Interrupted => continue,
                 Err(_) => return Ok(()),
             }
             let (mut packets, mut read) = (Vec::new(), 0);
@@ -166,7 +143,17 @@ impl DlmService {
             }
             bytes.copy_within(read..filled, 0);
             filled -= read;
+            let is_admitted_now: bool = ticket.take_if(|_| !packets.is_empty()).is_some();
             let mut state = self.state();
+            if is_admitted_now && state.count_understood(node) >= CONNECTIONS_PER_NODE_MAX {
+                return Ok(());
+            }
+            if !packets.is_empty() {
+                state.understood.insert(number, node);
+            }
+            if is_admitted_now {
+                state.offer_for_sending(number);
+            }
             if let Some(groups) = state.groups.as_mut().filter(|_| !packets.is_empty()) {
                 groups.reachability().clear(node);
             }
@@ -178,6 +165,33 @@ impl DlmService {
 }
 
 impl State {
+    /// Sends on connection `number` from now on, beginning with the unacknowledged packets, unless its node has such
+    /// a connection.
+    fn offer_for_sending(&mut self, number: u64) {
+        let Some((node, queue)) = self.connections.get(&number) else { return };
+        self.send_connections.entry(*node).or_insert_with(|| {
+            queue.send(&self.manager.unacked(*node).iter().flat_map(Packet::encode).collect::<Vec<u8>>());
+            (number, queue.clone())
+        });
+    }
+
+    fn tls_connection(&self, node: NodeId) -> Option<u64> {
+        self.connections
+            .iter()
+            .find(|(_, (peer, queue))| *peer == node && queue.uses_tls())
+            .map(|(number, _)| *number)
+    }
+
+    fn count_understood(&self, node: NodeId) -> usize {
+        self.understood.values().filter(|peer| **peer == node).count()
+    }
+
+    pub(super) fn close_connections_in_clear(&mut self, node: NodeId) {
+        self.send_connections.retain(|peer, (_, queue)| *peer != node || queue.uses_tls());
+        let in_clear = self.connections.values().filter(|(peer, queue)| *peer == node && !queue.uses_tls());
+        in_clear.for_each(|(_, queue)| queue.shutdown());
+    }
+
     /// Makes the lockspaces that `node` is a member of refuse a join, or report `why` if this node has joined.
     fn reject_peer(&mut self, node: NodeId, why: &str) {
         self.manager.reject_peer(node, why);

@@ -1,5 +1,7 @@
 //! Lockspaces as `lockstep status` shows them.
 
+use std::net::IpAddr;
+
 use cluster_api::dlm::admin::LockspaceStatus;
 use cluster_engine::dlm::Manager;
 use observe::text::count;
@@ -8,8 +10,22 @@ use observe::{Kind, Subject, condition, metric};
 use super::DlmService;
 
 impl DlmService {
-    /// One entry of `lockstep status` for each lockspace, with its member and lock counts.
-    pub fn report(&self) -> Vec<Subject> {
+    /// One entry of `lockstep status` for each lockspace, with its counts and links. `name` names a peer.
+    pub fn report(&self, name: impl Fn(IpAddr) -> String) -> Vec<Subject> {
+        let (mut subjects, links): (Vec<Subject>, Vec<(IpAddr, bool)>) = (self.count(), self.links());
+        subjects.iter_mut().for_each(|subject| self.tls.report(subject, &links, &name));
+        subjects
+    }
+
+    fn links(&self) -> Vec<(IpAddr, bool)> {
+        let state = self.state();
+        let connections = state.connections.values();
+        connections
+            .filter_map(|(node, queue)| Some((*state.addresses.get(node)?.first()?, queue.uses_tls())))
+            .collect()
+    }
+
+    fn count(&self) -> Vec<Subject> {
         let manager = &self.state().manager;
         let counted = |space: &LockspaceStatus| {
             let (mut subject, (locks, waiting)) =

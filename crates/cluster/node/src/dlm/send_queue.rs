@@ -4,6 +4,7 @@ use std::os::fd::OwnedFd;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 
 use rustix::net::{SendFlags, Shutdown, send, shutdown};
+use tls::Encryptor;
 
 /// [`SendQueue::wait_for_space`] blocks while more than this many bytes are queued.
 const BACKLOG_BYTES_MAX: usize = 1 << 20;
@@ -15,6 +16,8 @@ pub struct SendQueue(Arc<Shared>);
 
 struct Shared {
     socket: Arc<OwnedFd>,
+    /// Used under the lock of `backlog`, which keeps the records in order.
+    encryptor: Encryptor,
     backlog: Mutex<Backlog>,
     /// Signalled when the writer thread takes the queued data, which makes room for more.
     drained: Condvar,
@@ -29,7 +32,15 @@ struct Backlog {
 
 impl SendQueue {
     pub fn new(socket: Arc<OwnedFd>) -> Self {
-        Self(Arc::new(Shared { socket, backlog: Mutex::default(), drained: Condvar::new() }))
+        Self::encrypting(socket, Encryptor::default())
+    }
+
+    pub fn encrypting(socket: Arc<OwnedFd>, encryptor: Encryptor) -> Self {
+        Self(Arc::new(Shared { socket, encryptor, backlog: Mutex::default(), drained: Condvar::new() }))
+    }
+
+    pub fn uses_tls(&self) -> bool {
+        self.0.encryptor.is_encrypting()
     }
 
     pub fn is_same(&self, other: &Self) -> bool {
@@ -40,10 +51,11 @@ impl SendQueue {
     /// closed connection.
     pub fn send(&self, bytes: &[u8]) {
         let mut backlog = self.0.backlog();
+        let Ok(bytes) = self.0.encryptor.encrypt(bytes) else { return self.shutdown() };
         let mut sent = 0;
         if !backlog.has_writer {
             let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
-            sent = match send(&*self.0.socket, bytes, flags) {
+            sent = match send(&*self.0.socket, &bytes, flags) {
                 Ok(sent) => sent,
                 Err(rustix::io::Errno::AGAIN | rustix::io::Errno::INTR) => 0,
                 Err(_) => return,

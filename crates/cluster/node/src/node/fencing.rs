@@ -24,9 +24,9 @@ use serde::{Deserialize, Serialize};
 
 use super::absences::UNKNOWN_INCARNATION;
 use super::{AbsenceStates, Node};
+use crate::channel::Channels;
 use crate::clock::now;
 use crate::membership::MembershipBackend;
-use crate::wire::Codec;
 use history::History;
 use peers::{PeerReply, PeerRequest};
 use runner::Runner;
@@ -66,7 +66,7 @@ pub(super) enum ConfirmError {
 
 /// The parts of fencing that need not change together with the membership.
 pub(super) struct Fencer {
-    codec: Arc<Codec>,
+    channels: Arc<Channels>,
     /// The fence devices from the CIB, as opposed to those in cluster.conf.
     devices: Mutex<Arc<Devices>>,
     runner: Arc<Runner>,
@@ -87,8 +87,8 @@ pub(super) struct FencingState {
 }
 
 impl Fencer {
-    pub(super) fn new(codec: Arc<Codec>) -> Self {
-        Self { codec, devices: Mutex::default(), runner: Arc::default() }
+    pub(super) fn new(channels: Arc<Channels>) -> Self {
+        Self { channels, devices: Mutex::default(), runner: Arc::default() }
     }
 }
 

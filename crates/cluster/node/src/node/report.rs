@@ -27,6 +27,15 @@ impl Node {
         let mut subject = Subject::new(Kind::Cluster, &status.cluster, summary);
         subject.set("quorate", is_quorate);
         subject.set("members", members.join(" "));
+        for node in &status.nodes {
+            subject.set(&format!("votes.{}", node.name), node.votes);
+            if let Some((address, _)) = node.links.first() {
+                subject.set(&format!("address.{}", node.name), address);
+            }
+            if node.id == status.node {
+                subject.set("local_node", &node.name);
+            }
+        }
         if !is_quorate {
             let reason = if votes < needed {
                 format!("this partition has {votes} of the {needed} votes needed")

@@ -21,9 +21,8 @@ use cluster_model::{Configuration, NoQuorumPolicy};
 use super::cib::{Cib, version};
 use super::message::{Absent, CoordinatorMessage, MemberMessage};
 use super::now;
-use crate::channel::ChannelHalf;
+use crate::channel::{ChannelSender, Channels};
 use crate::node::{AbsenceState, AbsenceStates, MembershipStatus, Node};
-use crate::wire::Codec;
 
 /// The longest time between two looks at the membership, the date rules and the shutdown flag.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -34,11 +33,11 @@ const EVENTS_PER_ROUND_MAX: usize = 256;
 /// Decides for the cluster while its node is the view's coordinator.
 pub struct Coordinator {
     node: Arc<Node>,
-    codec: Arc<Codec>,
+    channels: Arc<Channels>,
 }
 
 enum Event {
-    Connected(String, ChannelHalf),
+    Connected(String, ChannelSender),
     Message(String, MemberMessage),
     Disconnected(String),
     FencingFailed(String),
@@ -48,7 +47,7 @@ enum Event {
 /// The coordinator's connection to a member.
 #[derive(Default)]
 struct Follower {
-    to: Option<ChannelHalf>,
+    to: Option<ChannelSender>,
     is_evicted: bool,
     /// The CIB that it has stored.
     cib: Option<String>,
@@ -88,8 +87,8 @@ struct Term<'a> {
 }
 
 impl Coordinator {
-    pub fn new(node: Arc<Node>, codec: Arc<Codec>) -> Self {
-        Self { node, codec }
+    pub fn new(node: Arc<Node>, channels: Arc<Channels>) -> Self {
+        Self { node, channels }
     }
 
     /// Coordinates each view that has this node as its coordinator, until the shutdown flag is set.
@@ -125,7 +124,7 @@ impl Coordinator {
         };
         term.run(&events, shutdown);
         is_over.store(true, Relaxed);
-        term.followers.values().filter_map(|follower| follower.to.as_ref()).for_each(ChannelHalf::shutdown);
+        term.followers.values().filter_map(|follower| follower.to.as_ref()).for_each(ChannelSender::shutdown);
     }
 
     fn id_of(&self, name: &str) -> u32 {
@@ -171,7 +170,7 @@ impl Term<'_> {
         }
     }
 
-    fn reset_follower(&mut self, name: String, to: Option<ChannelHalf>) {
+    fn reset_follower(&mut self, name: String, to: Option<ChannelSender>) {
         self.lockspaces.reset_member(self.coordinator.id_of(&name));
         self.controller.reset_member(&name);
         let why: String = format!("the connection to `{name}` was lost: try again");

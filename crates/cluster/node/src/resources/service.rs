@@ -21,9 +21,9 @@ use cluster_controller::Executor;
 use super::cib::Cib;
 use super::now;
 use super::store::{CIB, CibError, Store, StoreError};
+use crate::channel::Channels;
 use crate::dlm::DlmService;
 use crate::node::Node;
-use crate::wire::Codec;
 use session::Session;
 
 /// How often the shutdown flag and the date rules are checked.
@@ -43,7 +43,7 @@ pub enum ServiceError {
 /// This node's resources.
 pub struct ResourceService {
     node: Arc<Node>,
-    codec: Arc<Codec>,
+    channels: Arc<Channels>,
     dlm: Arc<DlmService>,
     store: Store,
     orphans: Orphans,
@@ -82,7 +82,11 @@ struct State {
 impl ResourceService {
     /// # Errors
     /// If the stored CIB cannot be read, or the agents' directories cannot be prepared.
-    pub fn new(node: Arc<Node>, codec: Arc<Codec>, dlm: Arc<DlmService>) -> Result<Arc<Self>, ServiceError> {
+    pub fn new(
+        node: Arc<Node>,
+        channels: Arc<Channels>,
+        dlm: Arc<DlmService>,
+    ) -> Result<Arc<Self>, ServiceError> {
         cluster_agents::install_tools().map_err(ServiceError::Tools)?;
         let store: Store = Store::new(Path::new(CIB));
         let cib: Cib = Cib::new(store.read()?, &node);
@@ -107,7 +111,7 @@ impl ResourceService {
         };
         state.apply_cib(&node);
         let (unmounter, state, changed) = (Mutex::default(), Mutex::new(state), Condvar::new());
-        Ok(Arc::new(Self { node, codec, dlm, store, orphans, unmounter, state, changed }))
+        Ok(Arc::new(Self { node, channels, dlm, store, orphans, unmounter, state, changed }))
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

@@ -61,7 +61,8 @@ fn unmount_and_check(nodes: [Server<'_>; 2]) {
     nodes[0].run("fsck.gfs2 -n /dev/drbd0");
 }
 
-/// Tests a rolling upgrade of GFS2: upgrades and reboots each node in turn while both write.
+/// Tests a rolling upgrade of GFS2: upgrades and reboots each node in turn while both write. Each gets a
+/// certificate, so the first must fall back to the old peer's protocols.
 pub fn upgrade(old: &Path, current: &Path) {
     let site = Site::boot(SERVERS, Init::Systemd);
     let (a, b) = (site.server("a"), site.server("b"));
@@ -72,6 +73,8 @@ pub fn upgrade(old: &Path, current: &Path) {
         let kept =
             ["not upgraded: DRBD daemon", "not upgraded: GFS2 on /dev/drbd0", "not upgraded: cluster daemon"];
         node.prints(3, "lockstep upgrade", &kept);
+        node.install_certificate(b);
+        node.prints(1, "lockstep tls require", &["cluster lab: its daemon runs a release without TLS"]);
         assert_shared([a, b]);
         // drbd.service takes the resource down at shutdown; this one was brought up by hand.
         node.run("systemctl start drbd");
@@ -81,6 +84,10 @@ pub fn upgrade(old: &Path, current: &Path) {
         assert_shared([a, b]);
         node.run("lockstep upgrade --check");
     }
+    a.wait_for(
+        "lockstep tls status",
+        &["cluster lab: TLS to b", "lockspace shared: TLS to b", "r0/0: no TLS"],
+    );
     unmount_and_check([a, b]);
 }
 

@@ -83,7 +83,7 @@ fn start_writers(site: &Site) {
 }
 
 /// Tests a rolling upgrade of a GlusterFS pool. On each server in turn, upgrades the mount's worker and
-/// `glusterd`, then the brick, and then changes an option.
+/// `glusterd`, installs a certificate, upgrades the brick, and then changes an option.
 pub fn upgrade(old: &Path, current: &Path) {
     let site = Site::boot(SERVERS, Init::Systemd);
     site.install(old);
@@ -94,6 +94,7 @@ pub fn upgrade(old: &Path, current: &Path) {
     for (timeout_s, server) in (50..).zip(site.servers()) {
         server.install(current);
         upgrade_under_supervisors(server, 3, &["GlusterFS mount /srv/data", "glusterd"]);
+        server.install_certificate(site.server("a"));
         all_progress();
         server.prints(0, "lockstep upgrade --bricks", &["upgraded: brick data"]);
         server.wait(&format!("gluster volume set data network.ping-timeout {timeout_s}"));
@@ -101,6 +102,7 @@ pub fn upgrade(old: &Path, current: &Path) {
         all_progress();
     }
     site.all("lockstep upgrade --check");
+    site.servers().for_each(|server| server.wait("lockstep tls require"));
     // The old supervisor must also be able to restore the state that the new worker has stored.
     site.server("a").run("pkill -KILL -f '[m]ount.glusterfs --worker'");
     all_progress();

@@ -252,6 +252,19 @@ impl Server<'_> {
         self.wait(&format!("test -b {device}1"));
     }
 
+    /// Installs a certificate with the current release. The authority is created on `issuer`, and stays there.
+    #[track_caller]
+    pub fn install_certificate(&self, issuer: Server<'_>) {
+        let name: &str = self.name();
+        let archive: String = issuer.run(&format!(
+            "lockstep tls create /root/tls {name} > /dev/null; tar czC /root/tls {name} | base64 -w0"
+        ));
+        self.run(&format!(
+            "echo {} | base64 -d | tar xzC /run; lockstep tls install /run/{name}",
+            archive.trim()
+        ));
+    }
+
     pub fn power_cut(&self) {
         self.lab.fault(&["power-cut", self.name]);
     }

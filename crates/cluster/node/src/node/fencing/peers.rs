@@ -13,10 +13,9 @@ use serde::{Deserialize, Serialize};
 
 use super::operation::{Step, StepResult};
 use super::{FencingError, POLL_INTERVAL};
-use crate::channel::ChannelHalf;
+use crate::channel::{Channel, ChannelSender, Channels};
 use crate::node::Node;
 use crate::resources::CoordinatorMessage;
-use crate::wire::Codec;
 
 /// The first and only message on a connection between fencers.
 #[derive(Clone, Debug, Deserialize, Serialize)]
@@ -70,9 +69,9 @@ impl PendingReply {
     }
 }
 
-fn exchange(addresses: &[SocketAddr], codec: &Arc<Codec>, message: FencerMessage) -> Option<PeerReply> {
-    let (mut to, mut from) =
-        addresses.iter().find_map(|address| crate::channel::connect(*address, codec).ok())?;
+fn exchange(addresses: &[SocketAddr], channels: &Arc<Channels>, message: FencerMessage) -> Option<PeerReply> {
+    let Channel { mut to, mut from, .. } =
+        addresses.iter().find_map(|address| channels.connect(*address).ok())?;
     if matches!(message.request, PeerRequest::Execute(_) | PeerRequest::Direct(_)) {
         // The agents' timeouts and TCP's keepalive limit the wait.
         from.clear_read_timeout().ok()?;
@@ -94,9 +93,9 @@ impl Node {
         let own: Member =
             self.members().into_iter().find(|member| member.node == self.id).unwrap_or_default();
         let message: FencerMessage = FencerMessage { from: (own.node, own.incarnation), request };
-        let (addresses, codec) = (self.links.addresses_of(peer.node), Arc::clone(&self.fencer.codec));
+        let (addresses, channels) = (self.links.addresses_of(peer.node), Arc::clone(&self.fencer.channels));
         let (answer, answered) = channel();
-        std::thread::spawn(move || exchange(&addresses, &codec, message).map(|reply| answer.send(reply)));
+        std::thread::spawn(move || exchange(&addresses, &channels, message).map(|reply| answer.send(reply)));
         PendingReply(peer, answered)
     }
 
@@ -119,7 +118,7 @@ impl Node {
     ///
     /// # Errors
     /// If the answer cannot be sent.
-    pub fn serve_fencer(&self, message: FencerMessage, mut to: ChannelHalf) -> io::Result<()> {
+    pub fn serve_fencer(&self, message: FencerMessage, mut to: ChannelSender) -> io::Result<()> {
         let FencerMessage { from: (node, incarnation), request } = message;
         if !self.members().contains(&Member { node, incarnation }) {
             return Ok(());

@@ -9,13 +9,15 @@ use std::sync::mpsc::Sender;
 use std::time::Duration;
 
 use super::{Coordinator, Event, POLL_INTERVAL};
-use crate::channel;
+use crate::channel::{Channel, Channels, Link};
 use crate::node::MembershipStatus;
 use crate::resources::message::{CoordinatorMessage, WireViewId, wire_view_id};
-use crate::wire::Codec;
 
 /// The pause between attempts to connect to a member.
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(50);
+
+/// A refusal lasts until an administrator acts, and each attempt costs a handshake.
+const TLS_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Coordinator {
     /// Starts a thread for each member and one that watches the membership. They end once `is_over` is set.
@@ -27,13 +29,14 @@ impl Coordinator {
     ) {
         let view: WireViewId = wire_view_id(membership.view);
         for (name, addresses) in &membership.members {
-            let (name, addresses, codec) = (name.clone(), addresses.clone(), Arc::clone(&self.codec));
+            let (name, addresses, channels) = (name.clone(), addresses.clone(), Arc::clone(&self.channels));
             let (inbox, is_over) = (inbox.clone(), Arc::clone(is_over));
             std::thread::spawn(move || {
                 for address in addresses.iter().cycle().take_while(|_| !is_over.load(Relaxed)) {
                     // Only the membership protocol decides that an unreachable member is lost.
-                    let _ = follow(&name, *address, &codec, view, &inbox);
-                    std::thread::sleep(RECONNECT_INTERVAL);
+                    let ended: io::Result<()> = follow(&name, *address, &channels, view, &inbox);
+                    let is_refused: bool = ended.is_err_and(|why| tls::Error::within(&why).is_some());
+                    std::thread::sleep(if is_refused { TLS_RETRY_INTERVAL } else { RECONNECT_INTERVAL });
                 }
             });
         }
@@ -55,11 +58,13 @@ impl Coordinator {
 fn follow(
     name: &str,
     address: SocketAddr,
-    codec: &Arc<Codec>,
+    channels: &Arc<Channels>,
     view: WireViewId,
     inbox: &Sender<Event>,
 ) -> io::Result<()> {
-    let (mut to, mut from) = channel::connect(address, codec)?;
+    let channel: Channel = channels.connect(address)?;
+    let _link: Arc<Link> = channels.register(&channel)?;
+    let Channel { mut to, mut from, .. } = channel;
     to.send(&CoordinatorMessage::Hello(view))?;
     let closed = |_| io::Error::from(io::ErrorKind::ConnectionAborted);
     inbox.send(Event::Connected(name.to_owned(), to)).map_err(closed)?;

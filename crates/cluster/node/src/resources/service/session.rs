@@ -14,7 +14,8 @@ use cluster_manager_api::{Level, Reply, Request};
 use cluster_model::{Attributes, Call};
 
 use super::{ResourceService, State};
-use crate::channel::{self, ChannelHalf};
+use crate::admission;
+use crate::channel::{Channel, ChannelSender, Link};
 use crate::node::MembershipStatus;
 use crate::resources::message::{
     Absent, Command, CoordinatorMessage, MemberMessage, WireViewId, wire_view_id,
@@ -89,30 +90,32 @@ impl Session {
 impl ResourceService {
     /// Accepts connections from other nodes, until the shutdown flag is set.
     pub fn listen(self: &Arc<Self>, listener: &TcpListener, shutdown: &AtomicBool) {
-        for stream in listener.incoming() {
+        while let Some((stream, caller)) = admission::accept(listener) {
             if shutdown.load(Relaxed) {
                 return;
             }
-            let Ok(stream) = stream else { continue };
-            if !stream.peer_addr().is_ok_and(|caller| self.node.is_node(caller.ip())) {
+            if !self.node.is_node(caller) {
                 continue;
             }
             let service: Arc<Self> = Arc::clone(self);
-            std::thread::spawn(move || {
-                if let Err(why) = service.serve(stream) {
+            self.channels.admission().spawn(stream, caller, move |stream, ticket| {
+                if let Err(why) =
+                    service.channels.accept(stream, ticket).and_then(|channel| service.serve(channel))
+                {
                     tracing::debug!(%why, "the coordinator's connection has closed");
                 }
             });
         }
     }
 
-    fn serve(self: &Arc<Self>, stream: TcpStream) -> io::Result<()> {
-        let (to, mut from) = channel::accept(stream, &self.codec)?;
-        let view: WireViewId = match from.receive()? {
+    fn serve(self: &Arc<Self>, mut channel: Channel) -> io::Result<()> {
+        let view: WireViewId = match channel.from.receive()? {
             CoordinatorMessage::Hello(view) => view,
-            CoordinatorMessage::Fencer(message) => return self.node.serve_fencer(message, to),
+            CoordinatorMessage::Fencer(message) => return self.node.serve_fencer(message, channel.to),
             _ => return Ok(()),
         };
+        let _link: Arc<Link> = self.channels.register(&channel)?;
+        let Channel { to, mut from, .. } = channel;
         from.clear_read_timeout()?;
         let mut membership: MembershipStatus = self.node.membership();
         if wire_view_id(membership.view) != view {
@@ -166,7 +169,7 @@ impl ResourceService {
         self.changed.notify_all();
     }
 
-    fn send_outbox(&self, number: u64, mut to: ChannelHalf) {
+    fn send_outbox(&self, number: u64, mut to: ChannelSender) {
         let mut state = self.state();
         while let Some(session) = state.session.as_mut().filter(|session| session.number == number) {
             let (received, lockspaces_received): (u64, u64) = (session.received, session.lockspaces_received);

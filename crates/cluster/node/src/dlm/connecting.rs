@@ -1,0 +1,151 @@
+//! Opens and accepts the connections between lock managers, with or without TLS.
+//!
+//! TLS has a port of its own, because the kernel's DLM and release 0.1.0 take a handshake for a broken peer.
+
+use std::collections::BTreeSet;
+use std::io::{self, Write};
+use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster_format::NodeId;
+use logging::LogLimit;
+use rustix::net::sockopt::{Timeout, set_socket_timeout};
+use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, connect, socket_with};
+use tls::{Mode, Session, Stream};
+
+use super::{DlmService, State};
+use crate::admission;
+use crate::peer_tls::{Side, is_refusal};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The interval at which the peers that are connected without TLS are offered it.
+const UPGRADE_INTERVAL: Duration = Duration::from_secs(2);
+
+fn connect_from(source: Option<IpAddr>, target: SocketAddr) -> io::Result<TcpStream> {
+    let Some(source) = source else { return TcpStream::connect_timeout(&target, CONNECT_TIMEOUT) };
+    let family: AddressFamily = if target.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
+    let socket: OwnedFd = socket_with(family, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;
+    bind(&socket, &SocketAddr::new(source, 0))?;
+    // The send timeout also limits connect(2).
+    set_socket_timeout(&socket, Timeout::Send, Some(CONNECT_TIMEOUT))?;
+    connect(&socket, &target)?;
+    set_socket_timeout(&socket, Timeout::Send, None)?;
+    Ok(socket.into())
+}
+
+impl DlmService {
+    fn tls_port(&self) -> u16 {
+        self.port().wrapping_add(1)
+    }
+
+    /// A failure does not stop the lock manager, because a node without TLS does not need the port.
+    pub(super) fn bind_tls_port(&self, address: IpAddr) -> Option<Arc<TcpListener>> {
+        let address: SocketAddr = (address, self.tls_port()).into();
+        let warn =
+            |error: &io::Error| tracing::warn!(%address, %error, "the DLM cannot listen for TLS connections");
+        admission::listen(address).inspect_err(warn).ok().map(Arc::new)
+    }
+
+    /// Accepts connections from other nodes until the socket is shut down.
+    pub(super) fn listen(self: &Arc<Self>, listener: &TcpListener) {
+        let is_tls_port: bool = listener.local_addr().is_ok_and(|own| own.port() == self.tls_port());
+        let refusals: LogLimit = LogLimit::new();
+        while let Some((mut socket, caller)) = admission::accept(listener) {
+            let is_caller =
+                |(node, addresses): (&NodeId, &Vec<IpAddr>)| addresses.contains(&caller).then_some(*node);
+            let found: Option<NodeId> = self.state().addresses.iter().find_map(is_caller);
+            let Some(node) = found.filter(|node| *node != self.me) else {
+                if refusals.admits(None, caller) {
+                    tracing::warn!(%caller, "rejected a DLM connection from a host that is not a cluster node; check the firewall for port 21064");
+                }
+                continue;
+            };
+            let dlm: Arc<Self> = Arc::clone(self);
+            match (is_tls_port, self.tls.mode()) {
+                (true, Mode::Off) => _ = socket.write(&Session::MISMATCH_ALERT),
+                (false, Mode::Required) => self.tls.failed(caller, &tls::Error::PeerInClear),
+                (true, _) => self.admission.spawn(socket, caller, move |socket, ticket| {
+                    let secured: io::Result<Stream> = dlm.secure(socket, Side::Server);
+                    drop(ticket);
+                    let _ = secured.and_then(|stream| dlm.serve_connection(node, stream, None));
+                }),
+                (false, _) => self.admission.spawn(socket, caller, move |socket, ticket| {
+                    let _ = Stream::new(socket, None)
+                        .and_then(|stream| dlm.serve_connection(node, stream, Some(ticket)));
+                }),
+            }
+        }
+    }
+
+    fn secure(&self, socket: TcpStream, side: Side) -> io::Result<Stream> {
+        socket.set_nodelay(true)?;
+        socket.set_read_timeout(Some(HANDSHAKE_TIMEOUT))?;
+        let stream: Stream = self.tls.handshake(socket, side)?;
+        stream.socket().set_read_timeout(None).map(|()| stream)
+    }
+
+    /// Starts connecting to `node` in the background, unless an attempt is in progress.
+    pub(super) fn connect(self: &Arc<Self>, state: &mut State, node: NodeId) {
+        self.start_attempt(state, node, true);
+    }
+
+    fn start_attempt(self: &Arc<Self>, state: &mut State, node: NodeId, may_fall_back: bool) {
+        if state.run.is_none() || !state.connecting.insert((node, may_fall_back)) {
+            return;
+        }
+        let dlm: Arc<Self> = Arc::clone(self);
+        let addresses: Vec<IpAddr> = state.addresses.get(&node).cloned().unwrap_or_default();
+        // The kernel accepts a connection only from the address that Corosync has for this node.
+        let source: Option<IpAddr> =
+            self.settings.as_ref().and_then(|_| state.addresses.get(&self.me)?.first().copied());
+        std::thread::spawn(move || {
+            let stream: Option<Stream> =
+                addresses.into_iter().find_map(|address| dlm.dial(source, address, may_fall_back));
+            dlm.state().connecting.remove(&(node, may_fall_back));
+            let _ = stream.map(|stream| dlm.serve_connection(node, stream, None));
+        });
+    }
+
+    fn dial(&self, source: Option<IpAddr>, peer: IpAddr, may_fall_back: bool) -> Option<Stream> {
+        let (mode, port): (Mode, u16) = (self.tls.mode(), self.tls_port());
+        if mode != Mode::Off {
+            match connect_from(source, (peer, port).into())
+                .and_then(|socket| self.secure(socket, Side::Client))
+            {
+                Ok(stream) => return Some(stream),
+                Err(why) if is_refusal(&why) => return None,
+                Err(why) if mode == Mode::Required => {
+                    self.tls.failed(peer, &format_args!("port {port}: {why}"))
+                }
+                Err(_) => {}
+            }
+        }
+        if mode == Mode::Required || !may_fall_back {
+            return None;
+        }
+        Stream::new(connect_from(source, (peer, self.port()).into()).ok()?, None).ok()
+    }
+
+    /// Replaces connections in the clear while run number `run` lasts. Unless TLS is required, one is closed only
+    /// after its replacement works: a kernel peer does not retransmit after an orderly close.
+    pub(super) fn upgrade_connections(self: &Arc<Self>, run: u64) {
+        while self.state().is_in_run(run) {
+            let mode: Mode = self.tls.mode();
+            let mut state = self.state();
+            let in_clear = state.connections.values().filter(|(_, queue)| !queue.uses_tls());
+            for node in in_clear.map(|(node, _)| *node).collect::<BTreeSet<NodeId>>() {
+                if mode == Mode::Required {
+                    state.close_connections_in_clear(node);
+                } else if mode == Mode::Preferred {
+                    self.start_attempt(&mut state, node, false);
+                }
+            }
+            drop(state);
+            std::thread::sleep(UPGRADE_INTERVAL);
+        }
+    }
+}
