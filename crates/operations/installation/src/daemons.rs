@@ -30,8 +30,8 @@ pub enum Kind {
     LockManager,
     Cluster,
     Witness,
-    /// A monitoring service, identified by its `lockstep` subcommand: `metrics`, `hooks` or `mount-health`.
-    /// No other daemon depends on it.
+    /// A monitoring service, identified by its `lockstep` subcommand: `metrics`, `web`, `hooks` or
+    /// `mount-health`. No other daemon depends on it.
     Monitor(String),
 }
 
@@ -64,7 +64,7 @@ impl Kind {
             ["cluster", rest @ ..] if rest.contains(&"daemon") => Self::Cluster,
             ["dlm_controld", ..] => Self::LockManager,
             ["witness", ..] => Self::Witness,
-            [name @ ("metrics" | "hooks" | "mount-health"), ..] => Self::Monitor((*name).to_owned()),
+            [name @ ("metrics" | "web" | "hooks" | "mount-health"), ..] => Self::Monitor((*name).to_owned()),
             _ => return None,
         })
     }

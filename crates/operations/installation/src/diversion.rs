@@ -1,75 +1,75 @@
-//! dpkg diversions of programs whose callers, mount(8), pcs and Pacemaker, do not look in /usr/local.
+//! Puts links in the place of programs whose callers, mount(8), pcs and Pacemaker, do not look in /usr/local.
 //!
-//! With a merged /usr, /sbin/NAME and /usr/sbin/NAME are one file but two names to dpkg, and packages move from one to
-//! the other between releases. So both are diverted, to different files.
+//! rpm has no diversions, and overwrites a link when it upgrades the original. The RPM's triggers then have
+//! [`add`] run again, so a file that is found in a link's place is always the newest original.
+
+mod dpkg;
 
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
-use crate::system::output;
+use crate::system::remove_if_present;
 
-fn spellings(path: &str) -> [(String, String); 2] {
-    [
-        (format!("/usr{path}"), format!("/usr{path}.distrib")),
-        (path.to_owned(), format!("{path}.distrib-sbin")),
-    ]
+/// Whether `path` may belong to another package.
+pub fn is_needed(path: &Path) -> bool {
+    !path.starts_with("/usr/local")
 }
 
-fn divert(action: &str, (path, target): &(String, String)) -> anyhow::Result<()> {
-    output("dpkg-divert", &["--package", "lockstep", "--rename", "--divert", target, action, path]).map(drop)
-}
-
-/// Moves another package's /sbin/NAME aside, now and whenever that package is installed.
-pub fn add(path: &str) -> anyhow::Result<()> {
-    let mut spellings = spellings(path);
-    // The first diversion renames the file, and dpkg will look for it by its owner's spelling.
-    if Path::new(path).exists() && output("dpkg-query", &["--search", path]).is_ok() {
-        spellings.reverse();
+/// Moves the original at `path` aside, if there is one, and links `path` to `source`.
+pub fn add(path: &Path, source: &Path) -> anyhow::Result<()> {
+    if dpkg::manages_host() {
+        if path.starts_with("/sbin") {
+            dpkg::add(&path.to_string_lossy())?;
+            return Ok(symlink(source, path)?);
+        }
+        dpkg::record("--add", path, &original(path))?;
     }
-    spellings.iter().try_for_each(|spelling| divert("--add", spelling))
+    displace(path, source)
 }
 
-/// Removes the diversion that [`add`] made, which restores the other package's file.
-pub fn remove(path: &str) -> anyhow::Result<()> {
-    spellings(path).iter().try_for_each(|spelling| divert("--remove", spelling))
-}
-
-/// A file beside a resource agent. Pacemaker does not list names that start with a dot as agents.
-fn hidden(agent: &Path, suffix: &str) -> PathBuf {
-    agent.with_file_name(format!(".{}.{suffix}", agent.file_name().unwrap_or_default().display()))
-}
-
-fn divert_agent(action: &str, agent: &Path) -> anyhow::Result<()> {
-    let (original, agent) = (hidden(agent, "distrib").display().to_string(), agent.display().to_string());
-    output("dpkg-divert", &["--package", "lockstep", "--no-rename", "--divert", &original, action, &agent])
-        .map(drop)
-}
-
-/// Puts a link to `wrapper` in the place of a resource agent, which moves to `.NAME.distrib`, now and whenever its
-/// package is installed. The name never disappears, because Pacemaker may run a monitor at any moment.
-pub fn wrap_agent(agent: &Path, wrapper: &Path) -> anyhow::Result<()> {
-    let (original, staged) = (hidden(agent, "distrib"), hidden(agent, "new"));
-    agent.parent().map_or(Ok(()), fs::create_dir_all)?;
-    divert_agent("--add", agent)?;
-    if agent.exists() && !original.exists() {
-        fs::hard_link(agent, &original)?;
+/// Undoes [`add`], also if that was interrupted before it made the link.
+pub fn remove(path: &Path, is_linked: bool) -> anyhow::Result<()> {
+    restore(path, is_linked)?;
+    match (dpkg::manages_host(), path.starts_with("/sbin")) {
+        (true, true) => dpkg::remove(&path.to_string_lossy()),
+        (true, false) => dpkg::record("--remove", path, &original(path)),
+        (false, _) => Ok(()),
     }
-    if staged.is_symlink() {
-        fs::remove_file(&staged)?;
-    }
-    symlink(wrapper, &staged)?;
-    Ok(fs::rename(staged, agent)?)
 }
 
-/// Undoes [`wrap_agent`], also if that was interrupted before the agent was wrapped.
-pub fn unwrap_agent(agent: &Path, is_wrapped: bool) -> anyhow::Result<()> {
-    let original: PathBuf = hidden(agent, "distrib");
-    match (is_wrapped, original.exists()) {
-        (true, true) => fs::rename(original, agent)?,
-        (true, false) => fs::remove_file(agent)?,
-        (false, true) => fs::remove_file(original)?,
-        (false, false) => {}
+/// A file beside a program. Pacemaker does not list names that start with a dot as agents.
+fn hidden(path: &Path, suffix: &str) -> PathBuf {
+    path.with_file_name(format!(".{}.{suffix}", path.file_name().unwrap_or_default().display()))
+}
+
+fn original(path: &Path) -> PathBuf {
+    hidden(path, "distrib")
+}
+
+fn is_present(path: &Path) -> bool {
+    path.symlink_metadata().is_ok()
+}
+
+/// The name never disappears, because Pacemaker may run a monitor at any moment.
+fn displace(path: &Path, source: &Path) -> anyhow::Result<()> {
+    if is_present(path) {
+        remove_if_present(&original(path))?;
+        fs::hard_link(path, original(path))?;
     }
-    divert_agent("--remove", agent)
+    let staged: PathBuf = hidden(path, "new");
+    remove_if_present(&staged)?;
+    symlink(source, &staged)?;
+    Ok(fs::rename(staged, path)?)
+}
+
+fn restore(path: &Path, is_linked: bool) -> anyhow::Result<()> {
+    let original: PathBuf = original(path);
+    if !is_linked && is_present(path) {
+        remove_if_present(&original)
+    } else if is_present(&original) {
+        Ok(fs::rename(original, path)?)
+    } else {
+        remove_if_present(path)
+    }
 }

@@ -20,7 +20,7 @@ use os::atomic_file::{self, Durability};
 use serde::{Deserialize, Serialize};
 use walkdir::WalkDir;
 
-use crate::system::{has_systemd, require_root, systemctl};
+use crate::system::{has_systemd, remove_if_present, require_root, systemctl};
 use crate::{daemons, diversion};
 
 /// The package's private directory, with one subdirectory for each product.
@@ -101,7 +101,9 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
 
 fn run(arguments: Arguments) -> anyhow::Result<()> {
     let known: BTreeSet<String> = fs::read_dir(PRIVATE)
-        .with_context(|| format!("this command needs the Debian package, which installs {PRIVATE}"))?
+        .with_context(|| {
+            format!("this command needs the Debian package or the RPM, which install {PRIVATE}")
+        })?
         .filter_map(|entry| entry.ok()?.file_name().into_string().ok())
         .collect();
     let Some(command) = arguments.command else { return list(&known, arguments.json) };
@@ -228,14 +230,6 @@ fn as_unit(path: &Path) -> Option<&str> {
     path.file_name()?.to_str().filter(|name| name.ends_with(".service"))
 }
 
-fn as_diverted(path: &Path) -> Option<&str> {
-    path.to_str().filter(|path| path.starts_with("/sbin/"))
-}
-
-fn is_agent(path: &Path) -> bool {
-    path.starts_with("/usr/lib/ocf")
-}
-
 impl Record {
     fn load() -> anyhow::Result<Self> {
         match fs::read(RECORD) {
@@ -281,7 +275,7 @@ impl Record {
 }
 
 fn check(added: &BTreeSet<PathBuf>, removed: &BTreeSet<PathBuf>) -> anyhow::Result<()> {
-    for path in added.iter().filter(|path| as_diverted(path).is_none() && !is_agent(path)) {
+    for path in added.iter().filter(|path| !diversion::is_needed(path)) {
         ensure!(path.symlink_metadata().is_err(), "{} exists: move it away first", path.display());
     }
     // Stopping Debian's glusterd.service kills the bricks, and stopping ours does not: a takeover swaps the unit first.
@@ -305,15 +299,11 @@ fn publish(path: &Path, source: &Path) -> anyhow::Result<()> {
         // systemd would treat a link as a "linked unit", which conflicts with the original's enablement.
         return replace(path, &fs::read(source)?);
     }
-    if is_agent(path) && !is_own_link(path) {
-        return diversion::wrap_agent(path, source);
+    if is_own_link(path) {
+        return Ok(());
     }
-    if !is_own_link(path) {
-        as_diverted(path).map_or(Ok(()), diversion::add)?;
-        path.parent().map_or(Ok(()), fs::create_dir_all)?;
-        symlink(source, path)?;
-    }
-    Ok(())
+    path.parent().map_or(Ok(()), fs::create_dir_all)?;
+    if diversion::is_needed(path) { diversion::add(path, source) } else { Ok(symlink(source, path)?) }
 }
 
 fn withdraw(path: &Path) -> anyhow::Result<()> {
@@ -327,13 +317,13 @@ fn withdraw(path: &Path) -> anyhow::Result<()> {
         }
         return remove_if_present(path);
     }
-    if is_agent(path) {
-        return diversion::unwrap_agent(path, is_own_link(path));
+    if diversion::is_needed(path) {
+        return diversion::remove(path, is_own_link(path));
     }
     if is_own_link(path) {
         fs::remove_file(path)?;
     }
-    as_diverted(path).map_or(Ok(()), diversion::remove)
+    Ok(())
 }
 
 /// Writes a file atomically, and creates its directory if that is missing.
@@ -342,13 +332,6 @@ fn replace(path: &Path, content: &[u8]) -> anyhow::Result<()> {
         .map_or(Ok(()), fs::create_dir_all)
         .and_then(|()| atomic_file::replace(path, content, atomic_file::DEFAULT_MODE, Durability::Synced))
         .with_context(|| format!("writing {}", path.display()))
-}
-
-fn remove_if_present(path: &Path) -> anyhow::Result<()> {
-    match fs::remove_file(path) {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-        removed => removed.with_context(|| path.display().to_string()),
-    }
 }
 
 #[cfg(test)]

@@ -1,5 +1,7 @@
 //! Helpers that run programs, query daemons and retry.
 
+use std::fs;
+use std::io::ErrorKind;
 use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -36,6 +38,13 @@ pub fn output(program: &str, args: &[&str]) -> anyhow::Result<String> {
         anyhow::bail!("{}", stderr.trim());
     }
     Ok(String::from_utf8_lossy(&finished.stdout).trim().to_owned())
+}
+
+pub fn remove_if_present(path: &Path) -> anyhow::Result<()> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        removed => removed.with_context(|| path.display().to_string()),
+    }
 }
 
 /// Runs systemctl(1) and returns its output.

@@ -139,7 +139,7 @@ fn upgrade(daemon: &Daemon, with_bricks: bool) -> anyhow::Result<()> {
 }
 
 /// Runs this executable with the arguments `words`, such as `drbd upgrade`, to switch one daemon to the
-/// installed binary. A timeout applies, so that a hung mount cannot hang dpkg.
+/// installed binary. A timeout applies, so that a hung mount cannot hang dpkg or rpm.
 fn hand_over(words: &[&str]) -> anyhow::Result<()> {
     check_kernel(&rustix::system::uname().release().to_string_lossy())?;
     let (seconds, program) = (TIMEOUT.as_secs().to_string(), std::env::current_exe()?);

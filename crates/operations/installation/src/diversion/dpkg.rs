@@ -1,0 +1,46 @@
+//! Diversions that dpkg knows, and therefore keeps when it installs or removes the original.
+//!
+//! With a merged /usr, /sbin/NAME and /usr/sbin/NAME are one file but two names to dpkg, and packages move from one to
+//! the other between releases. So both are diverted, to different files.
+
+use std::path::Path;
+
+use crate::system::output;
+
+/// Whether dpkg manages this host's files. Other distributions offer dpkg too, for building packages.
+pub fn manages_host() -> bool {
+    Path::new("/etc/debian_version").exists()
+}
+
+fn spellings(path: &str) -> [(String, String); 2] {
+    [
+        (format!("/usr{path}"), format!("/usr{path}.distrib")),
+        (path.to_owned(), format!("{path}.distrib-sbin")),
+    ]
+}
+
+fn divert(action: &str, (path, target): &(String, String)) -> anyhow::Result<()> {
+    output("dpkg-divert", &["--package", "lockstep", "--rename", "--divert", target, action, path]).map(drop)
+}
+
+/// Moves another package's /sbin/NAME aside, now and whenever that package is installed.
+pub fn add(path: &str) -> anyhow::Result<()> {
+    let mut spellings = spellings(path);
+    // The first diversion renames the file, and dpkg will look for it by its owner's spelling.
+    if Path::new(path).exists() && output("dpkg-query", &["--search", path]).is_ok() {
+        spellings.reverse();
+    }
+    spellings.iter().try_for_each(|spelling| divert("--add", spelling))
+}
+
+/// Removes the diversion that [`add`] made, which restores the other package's file.
+pub fn remove(path: &str) -> anyhow::Result<()> {
+    spellings(path).iter().try_for_each(|spelling| divert("--remove", spelling))
+}
+
+/// Runs `--add` or `--remove` for a file that the caller moves to `original` itself.
+pub fn record(action: &str, path: &Path, original: &Path) -> anyhow::Result<()> {
+    let [path, original]: [String; 2] = [path, original].map(|path| path.display().to_string());
+    output("dpkg-divert", &["--package", "lockstep", "--no-rename", "--divert", &original, action, &path])
+        .map(drop)
+}
