@@ -42,7 +42,8 @@ const COMMANDS: &[(&str, &str)] = &[
     ("version.txt", "lockstep --version; uname -a; uptime"),
     (
         "packages.txt",
-        "dpkg-query -W | grep -E '^(lockstep|drbd|gluster|gfs2|corosync|pacemaker|dlm|fuse|systemd)'",
+        "if [ -e /etc/debian_version ]; then dpkg-query -W; else rpm -qa; fi \
+         | grep -E '^(lockstep|drbd|gluster|gfs2|corosync|pacemaker|dlm|fuse|systemd)'",
     ),
     ("status.txt", "lockstep status"),
     ("status.json", "lockstep status --json"),
@@ -79,6 +80,8 @@ const COMMANDS: &[(&str, &str)] = &[
     ("processes.txt", "ps -eo pid,ppid,user,stat,etime,time,rss,wchan:24,comm"),
     ("network.txt", "ip -s address; ip route; ss -tuan"),
     ("firewall.txt", "iptables-save"),
+    ("nftables.txt", "if command -v nft >/dev/null; then nft list ruleset; fi"),
+    ("selinux.txt", "if command -v sestatus >/dev/null; then sestatus; fi"),
 ];
 
 /// Shell functions that the support archive's [`COMMANDS`] use; `$0` is this program. The function `tool`

@@ -27,6 +27,8 @@ pub struct System {
     pub network: network::Network,
     pub firewalls: Vec<firewall::Firewall>,
     pub sshd: sshd::Sshd,
+    /// Whether `lockstep tls install` has been run.
+    pub has_node_certificate: bool,
     /// Whether the configuration was extracted from a runbook. Its files may then be incomplete, and may
     /// belong to different servers.
     pub is_excerpt: bool,
@@ -44,6 +46,7 @@ impl System {
             network: network::read(root, report),
             firewalls: firewall::read(root, report),
             sshd: sshd::read(root),
+            has_node_certificate: !root.glob("/etc/lockstep/tls/node.pem").is_empty(),
             cib,
             is_excerpt: false,
         }

@@ -246,7 +246,7 @@ codes! {
         "One compromised host on that network can reach every service, and the storage protocols mostly trust their \
          network. Loopback, container and VPN interfaces are not reported."
         "accept only the ports in use, from the hosts that use them (GlusterFS: tcp 24007 and the bricks' ports; DRBD: \
-         its tcp port; corosync: udp 5405; DLM: tcp 21064)";
+         its tcp port; corosync: udp 5405; DLM: tcp 21064, and 21065 with TLS)";
     FirewallBlocksPort "firewall-blocks-port" Error "The firewall blocks a port that is needed"
         "Lint follows a new IPv4 connection from each peer through the saved rules, and reports it only if no rule can \
          accept it. DRBD connects in both directions, so it fails once both nodes have such rules."

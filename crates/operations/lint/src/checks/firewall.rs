@@ -8,6 +8,7 @@ use crate::model::firewall::{Dialect, Packet};
 use crate::{Code, Report};
 
 const DLM_PORT: u16 = 21064;
+const DLM_TLS_PORT: u16 = 21065;
 
 /// The ports on which bricks listened before GlusterFS 3.4.
 const OLD_BRICK_PORTS: RangeInclusive<u16> = 24009..=24108;
@@ -95,6 +96,9 @@ fn cluster_services(system: &System) -> Vec<Service> {
             is_certain,
             ..Service::new("the lock manager (DLM)", "tcp", DLM_PORT, &members)
         });
+        if system.has_node_certificate {
+            services.push(Service::new("the lock manager (DLM) with TLS", "tcp", DLM_TLS_PORT, &members));
+        }
     }
     if system.uses_lockstep() {
         // Lockstep's agents also run under Pacemaker.

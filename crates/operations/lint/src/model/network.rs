@@ -108,6 +108,16 @@ impl Network {
         }
     }
 
+    /// Reads addresses in the format of nm-settings-keyfile(5): `address1=ADDRESS/PREFIX,GATEWAY`.
+    fn read_keyfile(&mut self, document: &Document) {
+        let name: Option<&str> = document.variable("interface-name").map(|(_, value)| value);
+        for (key, value) in document.text.lines().filter_map(|line| line.trim().split_once('=')) {
+            if key.starts_with("address") {
+                self.add_interface(name, value.split([',', ';']).next().and_then(|text| text.parse().ok()));
+            }
+        }
+    }
+
     /// Reads addresses from Red Hat's ifcfg files and from systemd.network(5) files.
     fn read_assignments(&mut self, document: &Document) {
         let value = |key: &str| document.variable(key).map(|(_, value)| value);
@@ -147,6 +157,9 @@ pub fn read(root: &Root, report: &mut Report) -> Network {
     }
     for file in files(&["/etc/sysconfig/network-scripts/ifcfg-*", "/etc/systemd/network/*.network"]) {
         network.read_assignments(&file);
+    }
+    for file in files(&["/etc/NetworkManager/system-connections/*.nmconnection"]) {
+        network.read_keyfile(&file);
     }
     network
 }
