@@ -16,7 +16,7 @@ const CONNECTIONS_MAX: usize = 64;
 const REQUEST_BYTES_MAX: usize = 8192;
 const HEADERS_MAX: usize = 64;
 
-/// Serves until poll(2) fails. `handle` gets the decoded path and the `Accept` header.
+/// Serves for ever. `handle` gets the decoded path and the `Accept` header.
 pub fn serve(
     listener: &TcpListener,
     timeout: Duration,
@@ -76,7 +76,7 @@ mod tests {
             ("HEAD / HTTP/1.0\r\n\r\n", "200", "\r\n\r\n"),
             ("POST / HTTP/1.1\r\n\r\n", "405", "use GET\n"),
             ("\x16\x03\x01", "400", "\n"),
-            (&"A".repeat(REQUEST_BYTES_MAX), "431", "too long\n"),
+            (&"A".repeat(REQUEST_BYTES_MAX), "431", "\r\n\r\n"),
         ] {
             let response = io::read_to_string(send(request)).unwrap();
             assert!(response[9..].starts_with(status) && response.ends_with(end), "{response}");

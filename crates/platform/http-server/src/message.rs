@@ -1,4 +1,12 @@
-//! Parsing of requests and encoding of responses. Does no I/O.
+//! Requests and responses as handlers see them.
+
+use std::net::SocketAddr;
+
+use http_body_util::Full;
+use hyper::body::Bytes;
+use hyper::header::{CONNECTION, CONTENT_LENGTH, CONTENT_TYPE};
+use hyper::http::request::Parts;
+use hyper::http::response::Builder;
 
 use crate::Config;
 
@@ -10,77 +18,41 @@ pub enum Status {
     Accepted = 202,
     BadRequest = 400,
     Unauthorized = 401,
+    Forbidden = 403,
     NotFound = 404,
     MethodNotAllowed = 405,
     Conflict = 409,
-    HeaderFieldsTooLarge = 431,
+    TooManyRequests = 429,
     InternalServerError = 500,
+    ServiceUnavailable = 503,
 }
 
 impl Status {
     pub fn code(self) -> u16 {
         self as u16
     }
-
-    fn reason(self) -> &'static str {
-        match self {
-            Self::Ok => "OK",
-            Self::Created => "Created",
-            Self::Accepted => "Accepted",
-            Self::BadRequest => "Bad Request",
-            Self::Unauthorized => "Unauthorized",
-            Self::NotFound => "Not Found",
-            Self::MethodNotAllowed => "Method Not Allowed",
-            Self::Conflict => "Conflict",
-            Self::HeaderFieldsTooLarge => "Request Header Fields Too Large",
-            Self::InternalServerError => "Internal Server Error",
-        }
-    }
 }
 
 /// A completely received request.
 #[derive(Debug)]
 pub struct Request {
-    method: String,
+    head: Parts,
     path: String,
-    headers: Vec<(String, String)>,
     body: Vec<u8>,
+    client: SocketAddr,
+}
+
+fn decode(text: &str) -> String {
+    percent_encoding::percent_decode_str(text).decode_utf8_lossy().into_owned()
 }
 
 impl Request {
-    /// Parses the bytes received so far. Returns `None` while the request is incomplete, and the response to
-    /// send if it is invalid.
-    pub(crate) fn parse(bytes: &[u8], config: &Config) -> Result<Option<Self>, Response> {
-        let mut headers: Vec<httparse::Header<'_>> = vec![httparse::EMPTY_HEADER; config.headers_max];
-        let mut head: httparse::Request<'_, '_> = httparse::Request::new(&mut headers);
-        let head_bytes: usize = match head.parse(&bytes[..bytes.len().min(config.head_bytes_max)]) {
-            Ok(httparse::Status::Complete(count)) => count,
-            Ok(httparse::Status::Partial) if bytes.len() < config.head_bytes_max => return Ok(None),
-            Ok(httparse::Status::Partial) => {
-                return Err(Response::error(Status::HeaderFieldsTooLarge, "request too long"));
-            }
-            Err(error) => return Err(Response::error(Status::BadRequest, &error.to_string())),
-        };
-        let path: &str = head.path.and_then(|target| target.split('?').next()).unwrap_or_default();
-        let mut request: Self = Self {
-            method: head.method.unwrap_or_default().to_owned(),
-            path: percent_encoding::percent_decode_str(path).decode_utf8_lossy().into_owned(),
-            headers: (head.headers.iter())
-                .map(|header| (header.name.to_owned(), String::from_utf8_lossy(header.value).into_owned()))
-                .collect(),
-            body: Vec::new(),
-        };
-        let announced: usize =
-            request.header("Content-Length").and_then(|length| length.parse().ok()).unwrap_or_default();
-        let Some(body) = bytes[head_bytes..].get(..announced.min(config.body_bytes_max)) else {
-            return Ok(None);
-        };
-        request.body = body.to_vec();
-        Ok(Some(request))
+    pub(crate) fn new(head: Parts, body: Vec<u8>, client: SocketAddr) -> Self {
+        Self { path: decode(head.uri.path()), head, body, client }
     }
 
     pub fn method(&self) -> &str {
-        &self.method
+        self.head.method.as_str()
     }
 
     /// Returns the percent-decoded path, without the query string.
@@ -88,29 +60,46 @@ impl Request {
         &self.path
     }
 
+    /// Returns the decoded value of the first query parameter with this name.
+    pub fn query(&self, name: &str) -> Option<String> {
+        let query: &str = self.head.uri.query()?;
+        let value: &str = query.split('&').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))?;
+        Some(decode(&value.replace('+', " ")))
+    }
+
     /// Returns the value of the first header with this name, which is compared case-insensitively.
     pub fn header(&self, name: &str) -> Option<&str> {
-        self.headers.iter().find(|(key, _)| key.eq_ignore_ascii_case(name)).map(|(_, value)| value.as_str())
+        str::from_utf8(self.head.headers.get(name)?.as_bytes()).ok()
     }
 
     /// Returns the body, truncated to [`Config::body_bytes_max`].
     pub fn body(&self) -> &[u8] {
         &self.body
     }
+
+    pub fn client(&self) -> SocketAddr {
+        self.client
+    }
 }
 
-/// A response with a text body.
+/// A response whose body is in memory.
 #[derive(Debug)]
 pub struct Response {
     status: Status,
     content_type: &'static str,
     headers: Vec<(&'static str, &'static str)>,
-    body: String,
+    body: Bytes,
+    is_kept_alive: bool,
 }
 
 impl Response {
     pub fn new(status: Status, content_type: &'static str, body: String) -> Self {
-        Self { status, content_type, headers: Vec::new(), body }
+        Self::from_bytes(status, content_type, body.into())
+    }
+
+    /// Creates a response that shares its body, so that slow clients do not each hold a copy.
+    pub fn from_bytes(status: Status, content_type: &'static str, body: Bytes) -> Self {
+        Self { status, content_type, headers: Vec::new(), body, is_kept_alive: false }
     }
 
     /// Creates a response whose body is `message` as one line of plain text.
@@ -124,22 +113,27 @@ impl Response {
         self
     }
 
-    /// Encodes the response with `Connection: close`. The response to a HEAD request omits the body.
-    pub(crate) fn encode(&self, config: &Config, is_head: bool) -> Vec<u8> {
-        let mut text: String = format!(
-            "HTTP/1.1 {} {}\r\nContent-Type: {}\r\nContent-Length: {}\r\n",
-            self.status.code(),
-            self.status.reason(),
-            self.content_type,
-            self.body.len()
-        );
+    /// Leaves the connection open, and protects it from displacement. Only for authenticated clients.
+    #[must_use]
+    pub fn keep_alive(self) -> Self {
+        Self { is_kept_alive: true, ..self }
+    }
+
+    pub(crate) fn is_kept_alive(&self) -> bool {
+        self.is_kept_alive
+    }
+
+    pub(crate) fn encode(self, config: &Config) -> hyper::http::Result<hyper::Response<Full<Bytes>>> {
+        let mut builder: Builder = Builder::new()
+            .status(self.status.code())
+            .header(CONTENT_TYPE, self.content_type)
+            .header(CONTENT_LENGTH, self.body.len());
         for (name, value) in config.response_headers.iter().chain(&self.headers) {
-            text += &format!("{name}: {value}\r\n");
+            builder = builder.header(*name, *value);
         }
-        text += "Connection: close\r\n\r\n";
-        if !is_head {
-            text += &self.body;
+        if !self.is_kept_alive {
+            builder = builder.header(CONNECTION, "close");
         }
-        text.into_bytes()
+        builder.body(Full::new(self.body))
     }
 }

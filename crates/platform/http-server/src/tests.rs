@@ -1,6 +1,7 @@
 //! Tests of request bodies, deferred replies and stopping. The metrics exporter tests the connection limits.
 
-use std::net::SocketAddr;
+use std::io::Write;
+use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
 use std::sync::mpsc;
@@ -42,13 +43,50 @@ fn echo(request: Request) -> Reply {
 
 #[test]
 fn a_request_is_complete_with_its_body_or_at_the_body_limit() {
-    let body =
-        |text: &str| Request::parse(text.as_bytes(), &CONFIG).unwrap().map(|request| request.body().to_vec());
+    let (address, _keep_running, _) = server(CONFIG, echo);
+    let body = |text: &str| {
+        let stream = send(address, text);
+        stream.shutdown(Shutdown::Write).unwrap();
+        let response = io::read_to_string(stream).unwrap();
+        Some(response.strip_prefix("HTTP/1.1 201")?.split_once("\r\n\r\n")?.1.to_owned())
+    };
     assert_eq!(body("POST / HTTP/1.1\r\nContent-Length: 4\r\n"), None);
     assert_eq!(body("POST / HTTP/1.1\r\nContent-Length: 4\r\n\r\nabc"), None);
-    assert_eq!(body("POST / HTTP/1.1\r\ncontent-length: 4\r\n\r\nabcde").unwrap(), b"abcd");
-    assert_eq!(body("POST / HTTP/1.1\r\nContent-Length: 99\r\n\r\n123456789").unwrap(), b"12345678");
-    assert_eq!(body("POST / HTTP/1.1\r\n\r\nabc").unwrap(), b"");
+    assert_eq!(body("POST / HTTP/1.1\r\ncontent-length: 4\r\n\r\nabcde").unwrap(), "abcd");
+    assert_eq!(body("POST / HTTP/1.1\r\nContent-Length: 99\r\n\r\n123456789").unwrap(), "12345678");
+    assert_eq!(body("POST / HTTP/1.1\r\n\r\nabc").unwrap(), "");
+    assert_eq!(
+        body("POST / HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nab\r\n0\r\n\r\n").unwrap(),
+        "ab"
+    );
+}
+
+#[test]
+fn idle_connections_do_not_displace_one_that_is_kept_alive() {
+    let (address, _keep_running, _) = server(Config { connections_max: 4, ..CONFIG }, |request| {
+        Reply::Immediate(match request.query("last") {
+            Some(text) => Response::error(Status::Ok, &text),
+            None => Response::error(Status::Ok, "first").keep_alive(),
+        })
+    });
+    let mut kept = send(address, "GET / HTTP/1.1\r\n\r\n");
+    kept.peek(&mut [0]).unwrap();
+    let idle: Vec<TcpStream> = (0..20).map(|_| send(address, "")).collect();
+    assert_eq!(io::read_to_string(&idle[16]).unwrap(), "");
+    kept.write_all(b"GET /?x&last=a%26+b HTTP/1.1\r\n\r\n").unwrap();
+    assert!(io::read_to_string(kept).unwrap().ends_with("\r\n\r\na& b\n"));
+}
+
+#[test]
+fn a_deferred_reply_may_take_longer_than_the_timeout() {
+    let config = Config { timeout: Timeout::Total(Duration::from_secs(1)), ..CONFIG };
+    let (address, _keep_running, _) = server(config, |_| {
+        Reply::Deferred(Box::new(|| {
+            std::thread::sleep(Duration::from_millis(1500));
+            Response::error(Status::Ok, "late")
+        }))
+    });
+    assert!(io::read_to_string(send(address, "GET / HTTP/1.1\r\n\r\n")).unwrap().ends_with("late\n"));
 }
 
 #[test]
