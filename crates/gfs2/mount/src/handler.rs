@@ -180,6 +180,7 @@ impl Handler {
     pub fn serve(&self, call: Call) {
         let request = call.request();
         self.traffic.count(&request.operation);
+        let _timer: Option<supervisor::mount::RequestTimer<'_>> = self.traffic.time(&request.operation);
         // A wait for a file lock may last for ever, and FORGET and INTERRUPT do not keep the order of requests.
         let is_ordered: bool = !matches!(
             request.operation,

@@ -265,6 +265,7 @@ impl Handler {
             _ => {}
         }
         self.traffic.count(&request.operation);
+        let _timer: Option<supervisor::mount::RequestTimer<'_>> = self.traffic.time(&request.operation);
         if self.is_refused_by_hold(&request) {
             return call.answer(Err(Errno::IO));
         }

@@ -58,12 +58,19 @@ pub fn families() -> impl Iterator<Item = &'static Metric> {
     [&SEVERITY, &CONDITION, &PROGRESS, &REMAINING, &UP, &START, &BUILD].into_iter().chain(metric::ALL)
 }
 
+/// Daemons report whole numbers, so they count time in this unit. Prometheus expects seconds.
+const MICROSECONDS: &str = "_microseconds";
+
+fn family_name(family: &Metric) -> String {
+    family.name.replace(MICROSECONDS, "_seconds")
+}
+
 /// Returns the name under which a metric's samples are exported, which for a counter ends in `_total`, and
 /// its OpenMetrics type.
 pub fn sample_name_and_type(family: &Metric) -> (String, &'static str) {
     match family.kind {
-        MetricType::Counter => (format!("{}_total", family.name), "counter"),
-        MetricType::Gauge => (family.name.to_owned(), "gauge"),
+        MetricType::Counter => (format!("{}_total", family_name(family)), "counter"),
+        MetricType::Gauge => (family_name(family), "gauge"),
     }
 }
 
@@ -107,7 +114,11 @@ impl<'a> Series<'a> {
         }
         for sample in &subject.samples {
             let labels: Vec<_> = sample.labels.iter().map(|(name, value)| (&**name, &**value)).collect();
-            self.add(&sample.name, &labels, sample.value);
+            if sample.name.ends_with(MICROSECONDS) {
+                self.add(&sample.name, &labels, sample.value as f64 / 1e6);
+            } else {
+                self.add(&sample.name, &labels, sample.value);
+            }
         }
     }
 }
@@ -122,7 +133,7 @@ pub fn render(status: &Status, format: Format) -> String {
     for family in families() {
         let Some(samples) = series.0.get(family.name) else { continue };
         let (sample_name, kind) = sample_name_and_type(family);
-        let name = if is_open { family.name } else { &sample_name };
+        let name: String = if is_open { family_name(family) } else { sample_name.clone() };
         text += &format!("# HELP {name} {}\n# TYPE {name} {kind}\n", family.help);
         if is_open && let Some((_, unit @ ("bytes" | "seconds" | "ratio"))) = name.rsplit_once('_') {
             text += &format!("# UNIT {name} {unit}\n");

@@ -35,6 +35,18 @@ lockstep_mirror_sent_bytes_total{mirror="a\"b\\c\nd"} 18446744073709551615
     );
 }
 
+#[test]
+fn times_are_exported_in_seconds() {
+    let mut status = status();
+    status.subjects[0].samples.clear();
+    status.subjects[0].measure(&metric::MIRROR_REQUEST_MICROSECONDS, 1_500_002_u64);
+    let text = render(&status, Format::Openmetrics);
+    assert!(
+        text.contains("# UNIT lockstep_mirror_request_seconds seconds\n") && text.contains("} 1.500002\n"),
+        "{text}"
+    );
+}
+
 /// Converts the queries of the shipped dashboard into Prometheus recording rules, so that promtool can check
 /// them.
 fn dashboard_rules() -> String {

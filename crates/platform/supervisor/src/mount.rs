@@ -7,6 +7,7 @@ use std::path::Path;
 use std::process::{Command, ExitCode, Stdio};
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Instant;
 
 use fuse::abi::InitFlags;
 use fuse::{Negotiated, Operation, Server};
@@ -36,6 +37,23 @@ pub struct Traffic {
     requests: AtomicU64,
     read_bytes: AtomicU64,
     written_bytes: AtomicU64,
+    busy_ns: AtomicU64,
+}
+
+/// Without a vDSO, reading the clock twice costs as much as a small request. A prime does not lock onto an application's loop.
+const TIMED_ONE_IN: u64 = 17;
+
+/// Adds its own lifetime, for all the requests that it stands for, to the time that a mount has spent on requests.
+#[derive(Debug)]
+pub struct RequestTimer<'a> {
+    busy_ns: &'a AtomicU64,
+    started: Instant,
+}
+
+impl Drop for RequestTimer<'_> {
+    fn drop(&mut self) {
+        self.busy_ns.fetch_add(self.started.elapsed().as_nanos() as u64 * TIMED_ONE_IN, Relaxed);
+    }
 }
 
 impl Traffic {
@@ -47,6 +65,12 @@ impl Traffic {
             Operation::Write(write, _) => _ = self.written_bytes.fetch_add(write.size.into(), Relaxed),
             _ => {}
         }
+    }
+
+    /// Times a sample of the requests, without waits for a file lock: that measures the lock's holder, not the file system.
+    pub fn time(&self, operation: &Operation<'_>) -> Option<RequestTimer<'_>> {
+        (self.requests().is_multiple_of(TIMED_ONE_IN) && !matches!(operation, Operation::Setlkw(_)))
+            .then(|| RequestTimer { busy_ns: &self.busy_ns, started: Instant::now() })
     }
 
     /// Number of FUSE requests that the mount has served so far.
@@ -61,6 +85,7 @@ impl Traffic {
         subject.set("type", fs_type);
         subject.set("source", source);
         subject.measure(&metric::FILESYSTEM_OPERATIONS, self.requests());
+        subject.measure(&metric::FILESYSTEM_OPERATION_MICROSECONDS, self.busy_ns.load(Relaxed) / 1000);
         subject.measure(&metric::FILESYSTEM_READ_BYTES, self.read_bytes.load(Relaxed));
         subject.measure(&metric::FILESYSTEM_WRITTEN_BYTES, self.written_bytes.load(Relaxed));
         subject
