@@ -50,6 +50,7 @@ pub const GROUPS: &[(Group, &str)] = &[
 pub const PERSONALITIES: &[Personality] = &[
     row(Group::Monitor, "lint", lint::lint, lint::command_line),
     row(Group::Monitor, "status", status::status, status::command_line),
+    row(Group::Monitor, "web", web::web, web::command_line),
     row(Group::Monitor, "events", status::events, status::events_command_line),
     row(Group::Monitor, "hooks", status::hooks, status::hooks_command_line),
     row(Group::Monitor, "metrics", metrics::metrics, metrics::command_line),
@@ -91,6 +92,7 @@ pub const PERSONALITIES: &[Personality] = &[
     row(Group::Gluster, "glusterfs", gluster_mount::glusterfs, gluster_mount::glusterfs_command_line),
     row(Group::Gluster, "mount-health", gluster_mount::mount_health, gluster_mount::mount_health_command_line),
     row(Group::Installation, "links", installation::links::main, installation::links::command_line),
+    row(Group::Installation, "tls", tls_admin::main, tls_admin::command_line),
     row(Group::Installation, "upgrade", installation::upgrade::main, installation::upgrade::command_line),
     row(Group::Installation, "stop", installation::stop::main, installation::stop::command_line),
     row(Group::Lab, "nova", lab::nova, lab::nova_command_line).linked("bin"),

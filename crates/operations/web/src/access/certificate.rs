@@ -1,0 +1,48 @@
+//! The certificate that browsers see.
+
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::{Duration, Instant};
+
+use http_server::TlsSource;
+use rustls::ServerConfig;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+
+use crate::error::Error;
+use crate::locked;
+
+const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Follows the files. While they are unusable, as in the middle of a renewal, the last good pair stays in use.
+pub fn source(chain: PathBuf, key: PathBuf) -> Result<TlsSource, Error> {
+    let loaded: Mutex<(Arc<ServerConfig>, Instant)> = Mutex::new((load(&chain, &key)?, Instant::now()));
+    Ok(Arc::new(move || {
+        let mut loaded: MutexGuard<'_, (Arc<ServerConfig>, Instant)> = locked(&loaded);
+        if loaded.1.elapsed() > RELOAD_INTERVAL {
+            loaded.1 = Instant::now();
+            match load(&chain, &key) {
+                Ok(config) => loaded.0 = config,
+                Err(error) => tracing::warn!(%error, "the console keeps its previous certificate"),
+            }
+        }
+        Some(Arc::clone(&loaded.0))
+    }))
+}
+
+#[expect(deprecated, reason = "the provider with post-quantum algorithms needs the far larger AWS-LC")]
+fn load(chain: &Path, key: &Path) -> Result<Arc<ServerConfig>, Error> {
+    let certificates: Vec<CertificateDer<'static>> = CertificateDer::pem_file_iter(chain)
+        .and_then(Iterator::collect)
+        .map_err(|why| Error::file(chain, why))?;
+    if certificates.is_empty() {
+        return Err(Error::file(chain, "no PEM certificate"));
+    }
+    let secret: PrivateKeyDer<'static> =
+        PrivateKeyDer::from_pem_file(key).map_err(|why| Error::file(key, format!("no PEM key ({why})")))?;
+    ServerConfig::builder_with_provider(rustls::crypto::ring::default_provider().into())
+        .with_safe_default_protocol_versions()
+        .and_then(|builder| builder.with_no_client_auth().with_single_cert(certificates, secret))
+        .map(Arc::new)
+        .map_err(|why| Error::file(key, format!("the key cannot be used with {} ({why})", chain.display())))
+}

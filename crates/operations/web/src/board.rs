@@ -1,0 +1,64 @@
+//! The current picture and its history, for which browsers wait.
+
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use serde_json::Value;
+
+use crate::collect::{Collector, Source};
+use crate::history::History;
+use crate::locked;
+use crate::picture::Picture;
+
+const INTERVAL: Duration = Duration::from_secs(1);
+const WAIT_MAX: Duration = Duration::from_secs(2);
+
+pub struct Board {
+    collector: Arc<Collector>,
+    /// The picture, with a revision that counts from 0.
+    current: Mutex<(u64, Arc<Picture>)>,
+    changed: Condvar,
+    history: Mutex<History>,
+}
+
+impl Board {
+    pub fn start(collector: Arc<Collector>) -> Arc<Self> {
+        let current: Mutex<(u64, Arc<Picture>)> =
+            Mutex::new((0, Arc::new(Picture::new(&collector.sources()))));
+        let board: Arc<Self> =
+            Arc::new(Self { collector, current, changed: Condvar::new(), history: Mutex::default() });
+        let own: Arc<Self> = Arc::clone(&board);
+        std::thread::spawn(move || own.run());
+        board
+    }
+
+    fn run(&self) {
+        for revision in 1.. {
+            let (begun, changes): (Instant, u64) = (Instant::now(), self.collector.contact_changes());
+            self.collector.discover();
+            let sources: Vec<Source> = self.collector.sources();
+            let picture: Arc<Picture> = Arc::new(Picture::new(&sources));
+            *locked(&self.current) = (revision, Arc::clone(&picture));
+            self.changed.notify_all();
+            locked(&self.history).record(Instant::now(), picture.readings());
+            self.collector
+                .viewers()
+                .pause_unless(begun, INTERVAL, || self.collector.contact_changes() != changes);
+        }
+    }
+
+    /// Returns the picture as soon as its revision is not `seen`.
+    pub fn next(&self, seen: Option<u64>) -> (u64, Arc<Picture>) {
+        self.collector.note_viewer();
+        (self
+            .changed
+            .wait_timeout_while(locked(&self.current), WAIT_MAX, |(revision, _)| Some(*revision) == seen))
+        .unwrap_or_else(PoisonError::into_inner)
+        .0
+        .clone()
+    }
+
+    pub fn history(&self, id: &str) -> Value {
+        locked(&self.history).series(id, Instant::now())
+    }
+}

@@ -1,0 +1,51 @@
+//! The last minutes of each object's rates.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::{Duration, Instant};
+
+use serde_json::{Value, json};
+
+use crate::rates::{CHANNELS, Reading};
+
+/// The id of the sum over all objects.
+pub const WHOLE_CLUSTER: &str = "";
+
+const SPAN: Duration = Duration::from_secs(240);
+
+/// With [`SPAN`], this keeps a series within 256 points.
+const STEP_MIN: Duration = Duration::from_millis(950);
+
+const SERIES_MAX: usize = 4096;
+
+#[derive(Default)]
+pub struct History(BTreeMap<String, VecDeque<(Instant, Reading)>>);
+
+impl History {
+    pub fn record(&mut self, now: Instant, readings: Vec<(String, Reading)>) {
+        self.0.retain(|_, points| {
+            points.drain(..points.partition_point(|(at, _)| now - *at > SPAN));
+            !points.is_empty()
+        });
+        for (id, reading) in readings {
+            if self.0.contains_key(&id) || !reading.is_empty() && self.0.len() < SERIES_MAX {
+                let points: &mut VecDeque<(Instant, Reading)> = self.0.entry(id).or_default();
+                if points.back().is_none_or(|(at, _)| now - *at >= STEP_MIN) {
+                    points.push_back((now, reading));
+                }
+            }
+        }
+    }
+
+    /// The points' ages in seconds, and the values of each channel that has any. A missing value is null.
+    pub fn series(&self, id: &str, now: Instant) -> Value {
+        let points = || self.0.get(id).into_iter().flatten();
+        let mut series: Value =
+            json!({ "age": Vec::from_iter(points().map(|(at, _)| (now - *at).as_secs_f64())) });
+        for (index, (name, ..)) in CHANNELS.iter().enumerate() {
+            if points().any(|(_, reading)| reading.get(index).is_some()) {
+                series[name] = points().map(|(_, reading)| reading.get(index)).collect();
+            }
+        }
+        series
+    }
+}
