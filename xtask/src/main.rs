@@ -1,13 +1,14 @@
-//! `cargo xtask`: the project's development tasks, from setup and tests to the Debian package.
+//! `cargo xtask`: the project's development tasks, from setup and tests to the packages.
 
 #![forbid(unsafe_code)]
 
 mod bench;
 mod book;
-mod deb;
 mod demo;
 mod install;
+mod old_glibc;
 mod packages;
+mod packaging;
 mod process;
 mod release;
 mod setup;
@@ -47,7 +48,7 @@ enum Command {
         /// Which storage setup to demonstrate
         #[arg(value_enum, default_value_t = demo::Demo::Mirror)]
         plot: demo::Demo,
-        /// Leave the servers running, and print how to log in
+        /// Leave the servers running, and print how to log in and the address of the web console
         #[arg(long)]
         keep: bool,
     },
@@ -147,10 +148,10 @@ enum Command {
         #[command(flatten)]
         binary: Binary,
     },
-    /// Build the Debian package with cargo-deb
+    /// Build the Debian package and the RPM
     Package {
         #[command(flatten)]
-        options: deb::Options,
+        options: packaging::Options,
         #[command(flatten)]
         binary: Binary,
     },
@@ -212,6 +213,6 @@ fn run(command: Command) -> anyhow::Result<bool> {
             bench::run(&workspace, &name, json.as_deref(), quick, options.into_iter().flatten().collect())
         }
         Command::Install { prefix, binary } => install::run(&workspace, &binary.path(&workspace)?, &prefix),
-        Command::Package { options, binary } => deb::run(&workspace, &binary.path(&workspace)?, &options),
+        Command::Package { options, binary } => packaging::run(&workspace, &binary.path(&workspace)?, &options),
     }
 }

@@ -195,7 +195,12 @@ pub const NEEDS: &[Need] = &[
         crates: &[],
     },
     Need { what: "book", packages: &[], includes: &["build"], crates: &[MDBOOK] },
-    Need { what: "package", packages: &["dpkg-dev", "binutils"], includes: &["build"], crates: &[CARGO_DEB] },
+    Need {
+        what: "package",
+        packages: &["dpkg-dev", "binutils", "rpm"],
+        includes: &["build"],
+        crates: &[CARGO_DEB],
+    },
     Need {
         what: "monitoring",
         packages: &["curl", "logrotate", "prometheus", "tmux"],
@@ -224,6 +229,12 @@ pub const NEEDS: &[Need] = &[
             "pcs",
             "crmsh",
             "apache2-bin",
+            "ansible-core",
+            "python3-apt",
+            "dnf",
+            "patchelf",
+            "chromium",
+            "fonts-dejavu-core",
         ],
         includes: &[
             "lab",

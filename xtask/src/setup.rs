@@ -10,8 +10,8 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, bail};
 
 use crate::packages::{NEEDS, Need, need, wanted};
-use crate::process;
 use crate::tools::{NEXTEST, Tool};
+use crate::{old_glibc, process};
 
 /// The script that invoke-rc.d consults before it starts a service. Exit status 101 forbids the start.
 const POLICY: &str = "/usr/sbin/policy-rc.d";
@@ -61,6 +61,7 @@ struct Missing {
     /// The missing rustup components, which a minimal profile lacks.
     components: Vec<&'static str>,
     crates: Vec<Tool>,
+    lacks_old_glibc: bool,
 }
 
 /// The rustup components that the tests need, each with its cargo subcommand.
@@ -74,23 +75,32 @@ impl Missing {
         }
         // The tests include rustfmt and clippy.
         let components = if crates.contains(&NEXTEST) { COMPONENTS } else { &[] };
+        let lacks_old_glibc: bool = rows.iter().any(|row| row.what == "test") && old_glibc::is_missing()?;
         let wanted = packages.len() + components.len() + crates.len();
         let packages = packages.into_iter().filter(|package| !is_package_installed(package)).collect();
         let components = components.iter().filter(|(_, word)| !has_subcommand(word));
         let components = components.map(|(component, _)| *component).collect();
         let crates = crates.into_iter().filter(|tool| !process::is_installed(tool.name)).collect();
-        Ok(Self { wanted, packages, components, crates })
+        Ok(Self { wanted, packages, components, crates, lacks_old_glibc })
     }
 
     fn is_empty(&self) -> bool {
-        self.packages.is_empty() && self.components.is_empty() && self.crates.is_empty()
+        self.packages.is_empty()
+            && self.components.is_empty()
+            && self.crates.is_empty()
+            && !self.lacks_old_glibc
     }
 
     fn print(&self) {
         if self.is_empty() {
             println!("setup: all {} there", self.wanted);
         } else {
-            let crates: Vec<_> = self.crates.iter().map(|tool| tool.name).collect();
+            let crates: Vec<_> = self
+                .crates
+                .iter()
+                .map(|tool| tool.name)
+                .chain(self.lacks_old_glibc.then_some(old_glibc::NAME))
+                .collect();
             println!(
                 "setup: missing: {}",
                 [&self.packages[..], &self.components, &crates].concat().join(" ")
@@ -126,6 +136,9 @@ impl Missing {
             rustup.args(["component", "add"]).args(&self.components).stdin(Stdio::null());
             println!("setup: {}", process::typed(&rustup));
             complete &= rustup.status().is_ok_and(|status| status.success());
+        }
+        if self.lacks_old_glibc {
+            complete &= old_glibc::install()?;
         }
         for tool in &self.crates {
             complete &= tool.install()?;

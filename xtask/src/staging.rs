@@ -18,6 +18,7 @@ const COPIED: &[(&str, &str)] = &[
     ("crates/operations/lab/udev/50-lockstep-lab.rules", "lib/udev/rules.d/50-lockstep-lab.rules"),
     ("crates/lockstep/units/65-lockstep-drbd.rules", "lib/udev/rules.d/65-lockstep-drbd.rules"),
     ("crates/lockstep/units/lockstep.sysusers", "lib/sysusers.d/lockstep.conf"),
+    ("crates/lockstep/firewalld", "lib/firewalld/services"),
     ("docs/install.md", "share/doc/lockstep/install.md"),
     ("examples", "share/doc/lockstep/examples"),
     ("monitoring", "share/lockstep/monitoring"),

@@ -37,14 +37,9 @@ impl Tool {
     }
 
     fn download(self) -> anyhow::Result<bool> {
-        let home = cargo_home()?;
-        let prefix = home.join("conda").join(self.name);
-        let mut micromamba = Command::new("micromamba");
-        micromamba.args(["create", "--yes", "--quiet", "--channel", "conda-forge", "--prefix"]).arg(&prefix);
-        micromamba.arg(format!("{}={}", self.name, self.version)).stdin(Stdio::null());
-        println!("setup: {}", process::typed(&micromamba));
-        let program = Path::new("bin").join(self.name);
-        Ok(process::succeeds(&mut micromamba)? && symlink(prefix.join(&program), home.join(&program)).is_ok())
+        let program: PathBuf = Path::new("bin").join(self.name);
+        Ok(conda_create(self.name, &[&format!("{}={}", self.name, self.version)])?
+            && symlink(conda_prefix(self.name)?.join(&program), cargo_home()?.join(&program)).is_ok())
     }
 
     fn build(self) -> anyhow::Result<bool> {
@@ -56,6 +51,19 @@ impl Tool {
         println!("setup: {}", process::typed(&cargo));
         process::succeeds(&mut cargo)
     }
+}
+
+pub fn conda_prefix(name: &str) -> anyhow::Result<PathBuf> {
+    Ok(cargo_home()?.join("conda").join(name))
+}
+
+/// Installs packages of conda-forge in the [`conda_prefix`] of `name`. Returns false if that fails.
+pub fn conda_create(name: &str, packages: &[&str]) -> anyhow::Result<bool> {
+    let mut micromamba: Command = Command::new("micromamba");
+    micromamba.args(["create", "--yes", "--quiet", "--channel", "conda-forge", "--prefix"]);
+    micromamba.arg(conda_prefix(name)?).args(packages).stdin(Stdio::null());
+    println!("setup: {}", process::typed(&micromamba));
+    process::succeeds(&mut micromamba)
 }
 
 /// Where cargo keeps installed programs and cargo-deny its databases.

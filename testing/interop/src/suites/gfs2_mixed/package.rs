@@ -1,4 +1,4 @@
-//! The part of the Debian package that `lockstep links enable dlm gfs2` needs, around the executable under test.
+//! The part of the package that `lockstep links enable dlm gfs2` needs, around the executable under test.
 
 use anyhow::ensure;
 
@@ -9,11 +9,11 @@ use crate::lockstep;
 const AGENTS: [(&str, &str); 2] = [
     (
         "dlm/lib/ocf/resource.d/pacemaker/controld",
-        include_str!("../../../../../crates/lockstep/debian/agents/controld"),
+        include_str!("../../../../../crates/lockstep/agents/controld"),
     ),
     (
         "gfs2/lib/ocf/resource.d/heartbeat/Filesystem",
-        include_str!("../../../../../crates/lockstep/debian/agents/Filesystem"),
+        include_str!("../../../../../crates/lockstep/agents/Filesystem"),
     ),
 ];
 

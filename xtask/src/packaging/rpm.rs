@@ -1,0 +1,77 @@
+//! Adds what Red Hat's distributions want to the packages' files, and has rpmbuild archive them.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, ensure};
+use cargo_metadata::Package;
+use tempfile::TempDir;
+
+use super::{Options, glibc, layout};
+use crate::process;
+use crate::staging::Content;
+use crate::workspace::Workspace;
+
+/// The source and destination of the files that only the RPM has.
+const COPIED: &[(&str, &str)] = &[
+    ("CHANGELOG.md", "usr/share/doc/lockstep/CHANGELOG.md"),
+    ("LICENSE-APACHE", "usr/share/licenses/lockstep/LICENSE-APACHE"),
+    ("LICENSE-MIT", "usr/share/licenses/lockstep/LICENSE-MIT"),
+    ("crates/lockstep/rpm/refresh", "usr/libexec/lockstep/refresh"),
+];
+
+/// The files among which the RPM divides log rotation, each with its logs' directory. RHEL 9's logrotate lacks
+/// `ignoreduplicates`, so the second is in use only while GlusterFS's own is not installed.
+const ROTATIONS: [(&str, &str); 2] = [
+    ("etc/logrotate.d/00-lockstep", "/var/log/lockstep/"),
+    ("etc/lockstep/gluster.logrotate", "/var/log/glusterfs/"),
+];
+
+pub fn build(workspace: &Workspace, binary: &Path, options: &Options) -> anyhow::Result<()> {
+    ensure!(
+        process::is_installed("rpmbuild"),
+        "rpmbuild is missing: `cargo xtask setup package` or `dnf install rpm-build` installs it"
+    );
+    glibc::check(binary, &options.glibc)?;
+    let package: &Package = workspace.member("lockstep").context("the workspace has no crate `lockstep`")?;
+    let top: TempDir = tempfile::tempdir()?;
+    let stage: PathBuf = top.path().join("SOURCES");
+    layout::stage(workspace.root(), binary, &stage, COPIED)?;
+    let rotation: String = fs::read_to_string(workspace.root().join(layout::LOGROTATE))?;
+    for (path, directory) in ROTATIONS {
+        Content::text(rotation_of(directory, &rotation)?).write(&stage, Path::new(path))?;
+    }
+    let mut rpmbuild: Command = Command::new("rpmbuild");
+    rpmbuild
+        .args(["-bb", "--quiet", "--nodeps"])
+        .arg(workspace.root().join("crates/lockstep/rpm/lockstep.spec"));
+    for definition in [
+        format!("_topdir {}", top.path().display()),
+        format!("_sourcedir {}", stage.display()),
+        format!("_rpmdir {}/RPMS", top.path().display()),
+        "_rpmfilename %%{NAME}-%%{VERSION}-%%{RELEASE}.%%{ARCH}.rpm".to_owned(),
+        format!("_binary_payload {}", if options.fast { "w1.zstdio" } else { "w19.zstdio" }),
+        format!("lockstep_version {}", package.version.to_string().replace('-', "~")),
+        format!("lockstep_release {}", options.revision),
+    ] {
+        rpmbuild.args(["--define", &definition]);
+    }
+    process::run(&mut rpmbuild)?;
+    let built: fs::DirEntry =
+        fs::read_dir(top.path().join("RPMS"))?.next().context("rpmbuild wrote no RPM")??;
+    let mut output: PathBuf = options.destination(&workspace.target_dir().join("rpm/"))?;
+    if output.is_dir() {
+        output.push(built.file_name());
+    }
+    fs::copy(built.path(), &output).with_context(|| format!("writing {}", output.display()))?;
+    println!("{}", output.display());
+    Ok(())
+}
+
+/// Restricts logrotate's `definition` to the logs in `directory`.
+fn rotation_of(directory: &str, definition: &str) -> anyhow::Result<String> {
+    let (head, body): (&str, &str) = definition.split_once('{').context(layout::LOGROTATE)?;
+    let logs: Vec<&str> = head.split_whitespace().filter(|word| word.starts_with(directory)).collect();
+    Ok(format!("{} {{{}", logs.join(" "), body.replace("\tignoreduplicates\n", "")))
+}
