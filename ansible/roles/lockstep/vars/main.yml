@@ -1,0 +1,34 @@
+# The first line of each file that the role may overwrite.
+_lockstep_marker: "# Written by the Ansible role lockstep."
+_lockstep_brick_label: lockstep-brk
+
+_lockstep_mirrors: "{{ groups.lockstep_mirror | default([]) }}"
+_lockstep_bricks: "{{ groups.lockstep_bricks | default([]) }}"
+_lockstep_clients: "{{ groups.lockstep_clients | default([]) }}"
+_lockstep_volume_hosts: "{{ (_lockstep_bricks + _lockstep_clients) | unique }}"
+_lockstep_is_mirror: "{{ inventory_hostname in _lockstep_mirrors }}"
+_lockstep_is_brick: "{{ inventory_hostname in _lockstep_bricks }}"
+_lockstep_is_client: "{{ inventory_hostname in _lockstep_clients }}"
+_lockstep_is_shared: "{{ _lockstep_is_mirror and lockstep_mirror_file_system == 'gfs2' }}"
+_lockstep_has_tls: "{{ lockstep_tls_directory != '' }}"
+_lockstep_products: >-
+  {{ (['drbd'] if _lockstep_is_mirror else [])
+     + (['gfs2', 'cluster'] if _lockstep_is_shared else [])
+     + (['gluster'] if inventory_hostname in _lockstep_volume_hosts else []) }}
+
+_lockstep_mirror_nodes: "{{ _lockstep_mirrors | map('extract', hostvars, '_lockstep_node') | list }}"
+_lockstep_brick_nodes: "{{ _lockstep_bricks | map('extract', hostvars, '_lockstep_node') | list }}"
+_lockstep_volume_nodes: "{{ _lockstep_volume_hosts | map('extract', hostvars, '_lockstep_node') | list }}"
+_lockstep_volume_addresses: >-
+  {{ (_lockstep_volume_nodes | map(attribute='address') | list
+      + _lockstep_volume_nodes | map(attribute='client_address') | list) | unique }}
+
+_lockstep_device: /dev/drbd{{ lockstep_mirror_minor }}
+_lockstep_resource_file: /etc/drbd.d/{{ lockstep_mirror_resource }}.res
+_lockstep_mirror_files: >-
+  {{ [{'template': 'resource.res.j2', 'path': _lockstep_resource_file, 'mode': '0600'}]
+     + ([{'template': 'corosync.conf.j2', 'path': '/etc/corosync/corosync.conf', 'mode': '0644'}]
+        if _lockstep_is_shared else []) }}
+_lockstep_nginx_file: /etc/nginx/conf.d/lockstep.conf
+_lockstep_has_nginx: "{{ _lockstep_is_client and lockstep_nginx_server_name != '' }}"
+_lockstep_volume_source: "{{ _lockstep_brick_nodes[0].pool_name }}:/{{ lockstep_volume }}"
