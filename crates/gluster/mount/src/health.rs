@@ -61,7 +61,7 @@ pub fn mount_health(args: Vec<OsString>) -> ExitCode {
         println!("{verdict}");
         return ExitCode::from(u8::from(verdict != HEALTHY));
     };
-    let listener = match TcpListener::bind(address) {
+    let listener = match listen(address) {
         Ok(listener) => listener,
         Err(why) => {
             eprintln!("lockstep mount-health: cannot listen on {address}: {why}");
@@ -75,6 +75,12 @@ pub fn mount_health(args: Vec<OsString>) -> ExitCode {
             Err(_) => std::thread::sleep(ACCEPT_RETRY),
         }
     }
+}
+
+fn listen(address: SocketAddr) -> io::Result<TcpListener> {
+    let listener: TcpListener = TcpListener::bind(address)?;
+    rustix::net::listen(&listener, gluster_rpc::LISTEN_BACKLOG)?;
+    Ok(listener)
 }
 
 /// Returns `healthy`, or `degraded:` and the reason. A GlusterFS mount reports this text as the value of the

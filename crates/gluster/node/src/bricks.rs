@@ -20,7 +20,6 @@ mod volfile;
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Instant;
 
@@ -213,7 +212,7 @@ impl BrickService {
 
     fn serve_fop(&self, connection: &Connection<Session>, call: &Call<'_>, mut from: Reader<'_>) -> Outcome {
         let session = connection.session();
-        let binding = session.binding.get().filter(|_| connection.is_identified.load(Ordering::Acquire));
+        let binding = session.binding.get().filter(|_| connection.is_identified());
         let Some(Binding { number, brick, is_trusted, .. }) = binding else {
             return Outcome::ProtocolViolation("sent a file operation before SETVOLUME".into());
         };

@@ -3,7 +3,7 @@
 use std::io::{self, Read, Write};
 
 use gluster_format::record::{self, MARK_BYTES};
-use gluster_format::rpc::{Call, Message};
+use gluster_format::rpc::{AcceptError, Call, Message};
 use gluster_format::xdr::Reader;
 
 /// Wraps a peer's protocol violation in an `InvalidData` error.
@@ -22,6 +22,24 @@ pub fn call(
     procedure: (u32, u32, u32),
     arguments: &[u8],
 ) -> io::Result<Vec<u8>> {
+    try_call(stream, xid, procedure, arguments)?.map_err(rejection_error)
+}
+
+/// The error of a call that the server has rejected.
+pub fn rejection_error(why: AcceptError) -> io::Error {
+    protocol_error(format!("the server does not serve this program: {why:?}"))
+}
+
+/// Like [`call`], but returns a rejection, after which the stream stays usable.
+///
+/// # Errors
+/// If I/O fails, or the next record is not the reply.
+pub fn try_call(
+    stream: &mut (impl Read + Write),
+    xid: u32,
+    procedure: (u32, u32, u32),
+    arguments: &[u8],
+) -> io::Result<Result<Vec<u8>, AcceptError>> {
     let mut bytes = vec![0; MARK_BYTES];
     Call { xid, procedure, caller: None }.write(&mut bytes);
     bytes.extend_from_slice(arguments);
@@ -31,14 +49,9 @@ pub fn call(
     let answer = receive(stream)?;
     let mut from = Reader::new(&answer);
     match Message::read(&mut from).map_err(protocol_error)? {
-        Message::Reply(reply) if reply.xid == xid => {
-            reply
-                .outcome
-                .map_err(|why| protocol_error(format!("the server does not serve this program: {why:?}")))?;
-        }
-        _ => return Err(protocol_error("the server's reply does not match the call")),
+        Message::Reply(reply) if reply.xid == xid => Ok(reply.outcome.map(|()| from.rest().to_vec())),
+        _ => Err(protocol_error("the server's reply does not match the call")),
     }
-    Ok(from.rest().to_vec())
 }
 
 /// Blocks until one complete record has arrived, and returns it without its marks.

@@ -1,15 +1,18 @@
 //! The server's side of one client connection: framing, buffering and back-pressure.
 
+mod standing;
+
 use std::io::{ErrorKind, PipeReader};
 use std::net::SocketAddr;
 use std::os::fd::{AsFd, BorrowedFd};
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 
 use gluster_format::program::{CALLBACK, Callback};
 use gluster_format::record::MARK_BYTES;
 use gluster_format::rpc::Call;
 
+use crate::admission::Admission;
 use crate::lock;
 use crate::socket::{Progress, Socket};
 use crate::stream::{Inbox, Outbox};
@@ -17,7 +20,8 @@ use crate::stream::{Inbox, Outbox};
 /// A client is disconnected when its unsent replies exceed this size.
 const OUTBOX_BYTES_MAX: usize = 32 << 20;
 
-/// While a client's unsent replies exceed this size, the server reads no further calls from it.
+/// While a client's unsent replies exceed this size, the server reads no further calls from it. For an anonymous
+/// client, any unsent reply has that effect.
 const OUTBOX_BYTES_BUSY: usize = 4 << 20;
 
 /// The outcome of an attempt to read one RPC record from a client's connection.
@@ -41,11 +45,13 @@ pub struct Connection<S> {
     pub id: u64,
     /// The client's address; `None` on a Unix socket.
     pub peer: Option<SocketAddr>,
-    /// Set by the service once the client has identified itself. This lifts the lower limit on record size.
-    pub is_identified: AtomicBool,
+    is_identified: AtomicBool,
+    admission: Arc<Mutex<Admission>>,
     /// The state that the RPC service keeps for this client, set before the client's first call.
     pub session: std::sync::OnceLock<S>,
     socket: Socket,
+    /// The result of [`Self::prepare`]. No byte is read before it is true.
+    is_prepared: std::sync::OnceLock<bool>,
     inbox: Mutex<Inbox>,
     /// The number of pending readiness events. The thread that raises it from 0 reads the socket; the others
     /// leave their event to that thread.
@@ -67,13 +73,20 @@ impl<S> AsFd for Connection<S> {
 }
 
 impl<S> Connection<S> {
-    pub(super) fn new(id: u64, peer: Option<SocketAddr>, socket: Socket) -> Self {
+    pub(super) fn new(
+        id: u64,
+        peer: Option<SocketAddr>,
+        socket: Socket,
+        admission: Arc<Mutex<Admission>>,
+    ) -> Self {
         Self {
             id,
             peer,
             is_identified: AtomicBool::new(false),
+            admission,
             session: std::sync::OnceLock::new(),
             socket,
+            is_prepared: std::sync::OnceLock::new(),
             inbox: Mutex::default(),
             events: AtomicU32::new(0),
             outbox: Mutex::default(),
@@ -95,7 +108,7 @@ impl<S> Connection<S> {
     }
 
     /// Whether the client is connected over TCP without TLS.
-    pub const fn is_in_clear(&self) -> bool {
+    pub fn is_in_clear(&self) -> bool {
         self.peer.is_some() && !self.socket.is_encrypted()
     }
 
@@ -105,13 +118,13 @@ impl<S> Connection<S> {
     }
 
     /// Reads from the client until an RPC record is complete or the socket is drained. `spare` is a buffer to
-    /// reuse. `has_ended` means that epoll has reported a hang-up. `unidentified_bytes_max` limits the record
-    /// size until the client has identified itself.
+    /// reuse. `has_ended` means that epoll has reported a hang-up. `admits` tells whether the client may send
+    /// a record of a given size.
     pub(super) fn receive(
         &self,
         spare: &mut Vec<u8>,
         has_ended: bool,
-        unidentified_bytes_max: usize,
+        admits: &impl Fn(usize) -> bool,
     ) -> Received {
         if self.events.fetch_add(1, Ordering::AcqRel) != 0 {
             return Received::Nothing;
@@ -120,7 +133,7 @@ impl<S> Connection<S> {
         let mut is_read_empty = has_ended;
         loop {
             let seen = self.events.load(Ordering::Acquire);
-            match self.fill(&mut inbox, spare, is_read_empty, unidentified_bytes_max) {
+            match self.fill(&mut inbox, spare, is_read_empty, admits) {
                 Received::Nothing => {
                     if self.events.compare_exchange(seen, 0, Ordering::AcqRel, Ordering::Relaxed).is_ok() {
                         return Received::Nothing;
@@ -145,7 +158,7 @@ impl<S> Connection<S> {
         inbox: &mut Inbox,
         spare: &mut Vec<u8>,
         is_read_empty: bool,
-        unidentified_bytes_max: usize,
+        admits: &impl Fn(usize) -> bool,
     ) -> Received {
         let mut is_drained = false;
         loop {
@@ -154,15 +167,13 @@ impl<S> Connection<S> {
                     self.received.fetch_add((MARK_BYTES + record.len()) as u64, Ordering::Relaxed);
                     return Received::Record(record, !is_drained || inbox.has_record());
                 }
-                Ok(None)
-                    if inbox.announced() > unidentified_bytes_max
-                        && !self.is_identified.load(Ordering::Relaxed) =>
-                {
+                Ok(None) if !admits(inbox.announced()) => {
                     let why =
                         format!("sent a record of {} bytes before identifying itself", inbox.announced());
                     return Received::End(Some(why));
                 }
                 Ok(None) if is_drained => return Received::Nothing,
+                Ok(None) if self.is_anonymous() => inbox.isolate_large_record(),
                 Ok(None) => {}
                 Err(_) if self.is_in_clear() && inbox.holds_tls() => {
                     self.socket.send_alert(&tls::Session::MISMATCH_ALERT);
@@ -246,7 +257,7 @@ impl<S> Connection<S> {
             self.close();
             return false;
         }
-        outbox.len() > OUTBOX_BYTES_BUSY
+        outbox.len() > if self.is_anonymous() { 0 } else { OUTBOX_BYTES_BUSY }
     }
 
     /// Shuts the socket down. The next thread that polls it sees end of file and cleans up.

@@ -5,8 +5,11 @@
 //! records that follow, unless the call is brief. The calls of one client therefore run concurrently, and no call is handed between
 //! threads. A TLS handshake advances in the same way, so a slow client occupies no thread.
 
+mod admission;
 pub mod client;
 mod connection;
+mod listener;
+mod log_limit;
 mod programs;
 mod server;
 mod socket;
@@ -21,8 +24,10 @@ use gluster_format::rpc::{AcceptError, Call, Reply};
 use gluster_format::xdr::Reader;
 
 pub use connection::Connection;
+pub use listener::{LISTEN_BACKLOG, Listener};
+pub use log_limit::LogLimit;
 pub use programs::ProgramTable;
-pub use server::{Listener, Server};
+pub use server::Server;
 pub use socket::{Progress, Socket};
 pub use stream::{Inbox, Outbox};
 pub use tls_config::{SECURE_ACCESS, TLS_OPTION_PREFIX, TlsConfig, secure_access};
@@ -33,7 +38,7 @@ pub trait Service: Send + Sync + 'static {
     type Session: Send + Sync;
 
     /// The longest record accepted from a client that has not identified itself yet
-    /// (`Connection::is_identified`).
+    /// ([`Connection::identify`]). Only two such TCP clients at a time may exceed 16 KiB.
     const UNIDENTIFIED_RECORD_BYTES_MAX: usize = RECORD_BYTES_MAX;
 
     /// The TLS configuration for a new TCP connection, or `None` for clear text. Unix sockets never use TLS.
@@ -76,6 +81,11 @@ pub enum Outcome {
     Rejected(AcceptError),
     /// Log this reason and close the connection: no correct client sends such a call.
     ProtocolViolation(String),
+    /// Reply without results, and continue with a TLS handshake, or with an alert if there is no context. The call
+    /// must be the connection's first.
+    StartTls(Result<Arc<tls::Context>, tls::Error>),
+    /// Tell the client that the call is not served in the clear, and close the connection.
+    NeedsTls,
 }
 
 /// Encodes the RPC reply header for the call `xid`.

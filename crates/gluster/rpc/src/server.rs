@@ -1,29 +1,24 @@
 //! The server's thread pool and epoll loop.
 
+mod accepting;
+
 use std::collections::HashMap;
 use std::io;
-use std::net::{SocketAddr, TcpListener};
-use std::os::fd::{AsFd, OwnedFd};
-use std::os::unix::net::UnixListener;
+use std::net::SocketAddr;
+use std::os::fd::OwnedFd;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::time::Duration;
 
 use gluster_format::rpc::Message;
 use gluster_format::xdr::Reader;
 use rustix::event::epoll::{self, CreateFlags, EventData, EventFlags};
 use rustix::event::{EventfdFlags, eventfd};
 use rustix::io::Errno;
+use rustix::process::{Resource, getrlimit};
 
+use super::admission::Admission;
 use super::connection::{Connection, Received};
-use super::{Outcome, Service, Socket, TlsConfig, header, lock};
-
-/// Limit on simultaneous clients. Their sockets use few descriptors compared with the files that they open.
-const CONNECTIONS_MAX: usize = 8 << 10;
-
-/// How long sent data may stay unacknowledged before the connection is dropped and the client's locks are
-/// released (`transport.tcp-user-timeout`).
-const TCP_USER_TIMEOUT_MS: u32 = 42_000;
+use super::{LISTEN_BACKLOG, Listener, LogLimit, Outcome, Service, header, lock};
 
 /// The largest receive buffer that a thread keeps for reuse between calls.
 const SPARE_BYTES_MAX: usize = 256 << 10;
@@ -45,55 +40,13 @@ const SHUTDOWN_TOKEN: u64 = u64::MAX;
 const CONNECTION_EVENTS: EventFlags =
     EventFlags::IN.union(EventFlags::OUT).union(EventFlags::RDHUP).union(EventFlags::ET);
 
-/// A listening socket that a [`Server`] accepts clients from.
-#[derive(Debug)]
-pub enum Listener {
-    Tcp(TcpListener),
-    Unix(UnixListener),
-}
-
-impl AsFd for Listener {
-    fn as_fd(&self) -> std::os::fd::BorrowedFd<'_> {
-        match self {
-            Self::Tcp(listener) => listener.as_fd(),
-            Self::Unix(listener) => listener.as_fd(),
-        }
-    }
-}
-
-impl Listener {
-    fn accept(&self) -> io::Result<(OwnedFd, Option<SocketAddr>)> {
-        match self {
-            Self::Tcp(listener) => {
-                let (stream, peer) = listener.accept()?;
-                stream.set_nodelay(true)?;
-                stream.set_nonblocking(true)?;
-                let socket = socket2::SockRef::from(&stream);
-                let keepalive = socket2::TcpKeepalive::new()
-                    .with_time(Duration::from_secs(20))
-                    .with_interval(Duration::from_secs(2))
-                    .with_retries(9);
-                socket.set_tcp_keepalive(&keepalive)?;
-                // TCP sends no keepalive probes while data is unacknowledged, so that case needs its own
-                // timeout.
-                rustix::net::sockopt::set_tcp_user_timeout(&stream, TCP_USER_TIMEOUT_MS)?;
-                Ok((stream.into(), Some(peer)))
-            }
-            Self::Unix(listener) => {
-                let (stream, _) = listener.accept()?;
-                stream.set_nonblocking(true)?;
-                Ok((stream.into(), None))
-            }
-        }
-    }
-}
-
 /// An RPC server for one [`Service`]. [`Self::run`] serves clients until [`Self::shutdown`] is called.
 pub struct Server<S: Service> {
     pub service: S,
     epoll: OwnedFd,
     listeners: Vec<Listener>,
     connections: Mutex<HashMap<u64, Arc<Connection<S::Session>>>>,
+    admission: Arc<Mutex<Admission>>,
     next: AtomicU64,
     is_stopping: AtomicBool,
     /// An eventfd that wakes the waiting threads for shutdown.
@@ -111,15 +64,19 @@ impl<S: Service> Server<S> {
             let data = EventData::new_u64(FIRST_LISTENER_TOKEN + number as u64);
             epoll::add(&epoll, listener, data, EventFlags::IN | EventFlags::EXCLUSIVE)?;
             rustix::io::ioctl_fionbio(listener, true)?;
+            rustix::net::listen(listener, LISTEN_BACKLOG)?;
         }
         let shutdown = eventfd(0, EventfdFlags::CLOEXEC)?;
         epoll::add(&epoll, &shutdown, EventData::new_u64(SHUTDOWN_TOKEN), EventFlags::IN)?;
         let connections = Mutex::default();
+        let descriptors: usize =
+            getrlimit(Resource::Nofile).current.map_or(usize::MAX, |limit| limit as usize);
         Ok(Self {
             service,
             epoll,
             listeners,
             connections,
+            admission: Arc::new(Mutex::new(Admission::new(descriptors))),
             next: AtomicU64::new(0),
             is_stopping: AtomicBool::new(false),
             shutdown,
@@ -197,42 +154,19 @@ impl<S: Service> Server<S> {
         }
     }
 
-    fn accept(&self, listener: usize) {
-        let (socket, peer) = match self.listeners[listener].accept() {
-            Ok(accepted) => accepted,
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
-            Err(error) => return tracing::warn!("cannot accept a client connection: {error}"),
-        };
-        if self.table().len() >= CONNECTIONS_MAX {
-            return tracing::warn!(
-                "{CONNECTIONS_MAX} clients are connected, which is the limit; refusing a new connection"
-            );
-        }
-        let start = |config: Arc<TlsConfig>| config.context()?.accept();
-        let socket: Socket = match peer.and_then(|_| self.service.tls()).map(start).transpose() {
-            Ok(session) => Socket::new(socket, session),
-            Err(why) => {
-                Socket::new(socket, None).send_alert(&tls::Session::NOT_READY_ALERT);
-                return log_refusal(peer, &why);
-            }
-        };
-        let id = self.next.fetch_add(1, Ordering::Relaxed);
-        let connection = Arc::new(Connection::new(id, peer, socket));
-        let session = self.service.connected(&connection);
-        assert!(connection.session.set(session).is_ok(), "a new connection has no session");
-        self.table().insert(id, Arc::clone(&connection));
-        if let Err(error) = epoll::add(&self.epoll, &*connection, EventData::new_u64(id), CONNECTION_EVENTS) {
-            tracing::warn!("cannot add a client connection to epoll; closing it: {error}");
-            self.disconnect(&connection);
-        }
-    }
-
     /// Handles an epoll event on a connection: flushes queued replies, then executes a call or a batch.
     fn handle_event(&self, id: u64, flags: EventFlags, spare: &mut Vec<u8>) {
         let Some(connection) = self.connection(id) else { return };
+        if !self.prepare(&connection) {
+            return self.disconnect(&connection);
+        }
         let has_ended = flags.intersects(EventFlags::HUP | EventFlags::ERR | EventFlags::RDHUP);
-        if connection.flush() && !has_ended {
+        let is_busy: bool = connection.flush();
+        if is_busy && !has_ended {
             return;
+        }
+        if is_busy && connection.is_anonymous() {
+            return self.disconnect(&connection);
         }
         // Taken before the read. Another thread may see the end of the stream right after it, and the client's locks must
         // outlast its last call.
@@ -258,11 +192,18 @@ impl<S: Service> Server<S> {
         has_ended: bool,
         may_go_on: bool,
     ) -> bool {
+        static ENDED: LogLimit = LogLimit::new();
         let id: u64 = connection.id;
-        match connection.receive(spare, has_ended, S::UNIDENTIFIED_RECORD_BYTES_MAX) {
+        if connection.is_anonymous() {
+            // The connection keeps this buffer, which another client's call may have enlarged.
+            *spare = Vec::new();
+        }
+        match connection.receive(spare, has_ended, &|bytes| self.admits_record(connection, bytes)) {
             Received::Nothing => {}
             Received::End(why) => {
-                if let Some(why) = why {
+                if let Some(why) =
+                    why.filter(|why| connection.is_identified() || ENDED.admits(connection.peer, why))
+                {
                     tracing::info!("the connection of client {id} at {:?} has ended: {why}", connection.peer);
                 }
                 self.disconnect(connection);
@@ -297,17 +238,20 @@ impl<S: Service> Server<S> {
     }
 
     fn execute(&self, connection: &Arc<Connection<S::Session>>, record: &[u8], replies: &mut Replies) {
+        static MALFORMED: LogLimit = LogLimit::new();
         let mut arguments = Reader::new(record);
         let call = match Message::read(&mut arguments) {
             Ok(Message::Call(call)) => call,
             // Upstream's clients reply to some callbacks.
             Ok(Message::Reply(_)) => return,
             Err(error) => {
-                tracing::warn!(
-                    "disconnecting client {} at {:?} after a malformed RPC message: {error}",
-                    connection.id,
-                    connection.peer
-                );
+                if MALFORMED.admits(connection.peer, &error) {
+                    tracing::warn!(
+                        "disconnecting client {} at {:?} after a malformed RPC message: {error}",
+                        connection.id,
+                        connection.peer
+                    );
+                }
                 return connection.close();
             }
         };
@@ -318,19 +262,28 @@ impl<S: Service> Server<S> {
             }
             Outcome::Later => {}
             Outcome::Rejected(why) => connection.send(&[&header(call.xid, Err(why))]),
-            Outcome::ProtocolViolation(why) => {
-                tracing::warn!(
-                    "disconnecting client {} at {:?} after a protocol violation: {why}",
-                    connection.id,
-                    connection.peer
-                );
-                connection.close();
+            Outcome::ProtocolViolation(why) => close_for_violation(connection, &why),
+            Outcome::StartTls(context) => {
+                let session: Option<tls::Session> = context
+                    .and_then(|context| context.accept())
+                    .inspect_err(|why| log_refusal(connection.peer, why))
+                    .ok();
+                if !connection.start_tls(record.len(), &header(call.xid, Ok(())), session) {
+                    close_for_violation(connection, "sent other calls beside the one that starts TLS");
+                }
+            }
+            Outcome::NeedsTls => {
+                log_refusal(connection.peer, &tls::Error::PeerInClear);
+                connection.close_with_alert(&tls::Session::MISMATCH_ALERT);
             }
         }
     }
 
     fn disconnect(&self, connection: &Arc<Connection<S::Session>>) {
         if self.table().remove(&connection.id).is_some() {
+            if let Some(peer) = connection.peer {
+                lock(&self.admission).leave(connection.id, peer.ip());
+            }
             connection.close();
             let _ = epoll::delete(&self.epoll, &**connection);
             self.release(connection);
@@ -345,7 +298,22 @@ impl<S: Service> Server<S> {
     }
 }
 
+fn close_for_violation<S>(connection: &Connection<S>, why: &str) {
+    static VIOLATIONS: LogLimit = LogLimit::new();
+    if VIOLATIONS.admits(connection.peer, why) {
+        tracing::warn!(
+            "disconnecting client {} at {:?} after a protocol violation: {why:.500}",
+            connection.id,
+            connection.peer
+        );
+    }
+    connection.close();
+}
+
 fn log_refusal(peer: Option<SocketAddr>, why: &tls::Error) {
-    let address: String = peer.map(|peer| peer.ip().to_canonical().to_string()).unwrap_or_default();
-    tracing::warn!("no TLS connection with the client at {address}: {why}");
+    static REFUSALS: LogLimit = LogLimit::new();
+    if REFUSALS.admits(peer, why) {
+        let address: String = peer.map(|peer| peer.ip().to_canonical().to_string()).unwrap_or_default();
+        tracing::warn!("no TLS connection with the client at {address}: {why}");
+    }
 }

@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::io::{self, ErrorKind, IoSlice, PipeReader, Write};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::sync::Mutex;
+use std::sync::{Mutex, OnceLock};
 
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, SendAncillaryBuffer, SendFlags, Shutdown};
@@ -37,7 +37,7 @@ pub enum Progress {
 #[derive(Debug)]
 pub struct Socket {
     descriptor: OwnedFd,
-    session: Option<Box<Mutex<Session>>>,
+    session: OnceLock<Box<Mutex<Session>>>,
 }
 
 impl AsFd for Socket {
@@ -48,7 +48,15 @@ impl AsFd for Socket {
 
 impl Socket {
     pub(crate) fn new(descriptor: OwnedFd, session: Option<Session>) -> Self {
-        Self { descriptor, session: session.map(|session| Box::new(Mutex::new(session))) }
+        Self {
+            descriptor,
+            session: session.map(|session| OnceLock::from(Box::new(Mutex::new(session)))).unwrap_or_default(),
+        }
+    }
+
+    /// Passes all further bytes through `session`. Returns false if the socket already has one.
+    pub(crate) fn start_tls(&self, session: Session) -> bool {
+        self.session.set(Box::new(Mutex::new(session))).is_ok()
     }
 
     /// Continues a blocking connection. The inbox holds what was received on it but not read.
@@ -62,17 +70,17 @@ impl Socket {
 
     /// The common name in the peer's verified certificate. `None` without TLS.
     pub fn peer_name(&self) -> Option<String> {
-        lock(self.session.as_ref()?).peer_name()
+        lock(self.session.get()?).peer_name()
     }
 
-    pub const fn is_encrypted(&self) -> bool {
-        self.session.is_some()
+    pub fn is_encrypted(&self) -> bool {
+        self.session.get().is_some()
     }
 
     /// Ends the connection in both directions.
     pub fn shutdown(&self) {
         if let Some(mut session) =
-            self.session.as_deref().map(lock).filter(|session| !session.is_handshaking())
+            self.session.get().map(Box::as_ref).map(lock).filter(|session| !session.is_handshaking())
         {
             session.close();
             let _ = session.send(&mut Wire(self.as_fd()));
@@ -87,7 +95,7 @@ impl Socket {
 
     /// Reads once, and appends about `wanted` bytes at most to `bytes`.
     pub(crate) fn receive(&self, bytes: &mut Vec<u8>, wanted: usize) -> io::Result<Progress> {
-        let Some(session) = &self.session else {
+        let Some(session) = self.session.get() else {
             bytes.reserve(wanted);
             let read =
                 rustix::net::recv(self, &mut bytes.spare_capacity_mut()[..wanted], RecvFlags::DONTWAIT);
@@ -132,7 +140,7 @@ impl Socket {
     /// ciphertext, which the next call sends first.
     pub(crate) fn send<const N: usize>(&self, parts: [&[u8]; N]) -> io::Result<(usize, bool)> {
         let mut wire: Wire<'_> = Wire(self.as_fd());
-        let Some(session) = &self.session else {
+        let Some(session) = self.session.get() else {
             return Ok((unless_full(wire.write_vectored(&parts.map(IoSlice::new)))?.unwrap_or(0), false));
         };
         let (mut rest, mut taken): ([&[u8]; N], usize) = (parts, 0);

@@ -10,6 +10,9 @@ use crate::socket::{Progress, Socket};
 /// How far to read beyond the current fragment, so that most calls arrive with one system call.
 const AHEAD_BYTES: usize = 8 << 10;
 
+/// glibc gives an allocation of this size a mapping of its own (mallopt(3), `DEFAULT_MMAP_THRESHOLD_MAX`).
+const MAPPED_BYTES: usize = 32 << 20;
+
 /// Reassembles ONC RPC records from a socket. Holds the incomplete record without its fragment headers
 /// (record marks), followed by any bytes read ahead.
 #[derive(Debug, Default)]
@@ -35,6 +38,18 @@ impl Inbox {
         // Grow the buffer with the data received, not with the length that the peer announces.
         let room: usize = self.end.saturating_sub(self.bytes.len()).min(1 << 20) + AHEAD_BYTES;
         socket.receive(&mut self.bytes, room)
+    }
+
+    /// Makes the memory of a large record return to the system when it is freed, instead of staying in one arena
+    /// after another. Only the pages that receive data are resident.
+    pub(crate) fn isolate_large_record(&mut self) {
+        if self.end > 16 * AHEAD_BYTES {
+            self.bytes.reserve_exact(MAPPED_BYTES.saturating_sub(self.bytes.len()));
+        }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.bytes.is_empty() && self.is_last.is_none()
     }
 
     /// Whether the buffer starts with a TLS record instead of a record mark.

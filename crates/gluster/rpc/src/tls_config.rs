@@ -4,10 +4,9 @@ use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
 
 use gluster_format::volfile::boolean;
-use observe::{Subject, condition};
+use observe::Subject;
 use tls::{Context, Error, Loader, Settings};
 
 /// The file whose presence turns on TLS for connections to `glusterd`. GlusterFS looks for it here even if
@@ -24,9 +23,6 @@ const DIRECTORIES: [&str; 2] = ["/etc/ssl", "/usr/lib/ssl"];
 const FILES: [&str; 3] = ["glusterfs.pem", "glusterfs.key", "glusterfs.ca"];
 
 const DEFAULT_DEPTH: usize = 1;
-
-/// How long before its end a host's own certificate is reported. GlusterFS's guide makes them for 30 days.
-const EXPIRY_NOTICE: Duration = Duration::from_hours(14 * 24);
 
 /// The TLS options of one translator, or of `glusterd`. The default value has none, and so uses the default files.
 #[derive(Debug, Default)]
@@ -91,14 +87,7 @@ impl TlsConfig {
 
     /// Adds a condition about `item` to `subject` if this host's files are unusable, or its certificate ends soon.
     pub fn raise(&self, subject: &mut Subject, item: &str) {
-        let now: SystemTime = SystemTime::now();
-        match self.context().and_then(|context| context.check_validity(now).map(|()| context)) {
-            Err(why) => subject.raise_for(&condition::TLS_UNUSABLE, item, why.to_string()),
-            Ok(context) if context.check_validity(now + EXPIRY_NOTICE).is_err() => {
-                subject.raise_for(&condition::TLS_EXPIRING, item, context.describe_expiry());
-            }
-            Ok(_) => {}
-        }
+        Context::raise(self.context(), subject, item);
     }
 }
 

@@ -23,7 +23,8 @@ impl Service for Splicing {
         rustix::net::sockopt::set_socket_send_buffer_size(connection, 128 << 10).unwrap();
     }
 
-    fn call(&self, _: &Arc<Connection<()>>, call: &Call<'_>, _: Reader<'_>) -> Outcome {
+    fn call(&self, connection: &Arc<Connection<()>>, call: &Call<'_>, _: Reader<'_>) -> Outcome {
+        connection.identify();
         let ((pipe, mut writer), data) = (std::io::pipe().unwrap(), data(call.xid));
         writer.write_all(&data).unwrap();
         Outcome::Spliced(b"head".to_vec(), pipe, data.len())

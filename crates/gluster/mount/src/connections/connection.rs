@@ -111,7 +111,7 @@ impl Connection {
         Ok(connection)
     }
 
-    pub const fn is_encrypted(&self) -> bool {
+    pub fn is_encrypted(&self) -> bool {
         self.socket.is_encrypted()
     }
 

@@ -1,7 +1,6 @@
 //! SETVOLUME, the handshake in which a client selects a brick and authenticates.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use gluster_format::dict::{Dict, Value};
 use gluster_format::handshake::{MOUNT_ID_KEY, SetVolume, SetVolumeReply};
@@ -9,7 +8,7 @@ use gluster_format::{Gfid, Malformed, lease, write_delegation};
 use rustix::io::Errno;
 use uuid::Uuid;
 
-use gluster_rpc::Connection;
+use gluster_rpc::{Connection, LogLimit};
 
 use super::access::Origin;
 use super::volfile::AccessPolicy;
@@ -51,6 +50,7 @@ impl BrickService {
         connection: &Connection<Session>,
         request: &SetVolume<'_>,
     ) -> Result<Vec<u8>, Malformed> {
+        static DENIALS: LogLimit = LogLimit::new();
         let handshake = Dict::deserialize(&request.dict)?;
         let (result, errno, answer) = match self.admit(connection, &handshake) {
             Ok(binding) => {
@@ -67,7 +67,7 @@ impl BrickService {
                 let agreed = binding.has_leases.then_some((lease::FEATURE_KEY, Value::Int(lease::REVISION)));
                 let _ = session.binding.set(binding);
                 let _ = session.op_version.set(handshake.number("opversion").unwrap_or_default());
-                connection.is_identified.store(true, Ordering::Release);
+                connection.identify();
                 let pairs = [
                     ("child_up", Value::Int(1)),
                     ("ERROR", Value::text("Success")),
@@ -88,7 +88,9 @@ impl BrickService {
                 )
             }
             Err(reason) => {
-                tracing::warn!("client at {:?} was denied access: {reason}", connection.peer);
+                if DENIALS.admits(connection.peer, &reason) {
+                    tracing::warn!("client at {:?} was denied access: {reason}", connection.peer);
+                }
                 (
                     -1,
                     reason.errno().raw_os_error(),

@@ -42,6 +42,7 @@ impl BrickService {
             tls.raise(&mut subject, &name);
             let in_clear: usize = clients.iter().filter(|client| client.is_in_clear()).count();
             if in_clear > 0 {
+                tls::node::set_link(&mut subject, "earlier-clients", false);
                 let clients: String = count(in_clear as u64, "client");
                 let reason: String = format!(
                     "the brick {name} has {clients} in clear text, from before server.ssl was turned on"
@@ -68,8 +69,10 @@ fn describe(brick: &Brick, name: &str, clients: usize) -> Subject {
         subject.measure_with(&metric::BRICK_SIZE_BYTES, &labels, size);
     }
     let [total, _] = brick.profile(false);
+    let busy_ns: f64 = total.calls.iter().map(|calls| calls.mean_ns * calls.count as f64).sum();
     for (metric, value) in [
         (&metric::BRICK_OPERATIONS, total.calls.iter().map(|calls| calls.count).sum()),
+        (&metric::BRICK_OPERATION_MICROSECONDS, (busy_ns / 1000.0) as u64),
         (&metric::BRICK_READ_BYTES, total.read_bytes),
         (&metric::BRICK_WRITTEN_BYTES, total.written_bytes),
         (&metric::BRICK_CLIENTS, clients as u64),

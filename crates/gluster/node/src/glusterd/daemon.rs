@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::channel;
 
 use anyhow::{Context, bail};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 use uuid::Uuid;
@@ -27,6 +28,9 @@ use gluster_rpc::{Listener, Server};
 /// disks.
 const THREADS: usize = 8;
 
+/// The descriptor limit of glusterd.service, for a `glusterd` that is started without it.
+const FILES_WANTED: u64 = 1 << 16;
+
 /// What the process does once `glusterd` has stopped.
 pub(super) enum Ending {
     Exit,
@@ -39,6 +43,7 @@ pub(super) fn serve(arguments: &Arguments, settings: Settings) -> anyhow::Result
     let log_file = arguments.log_file.clone().unwrap_or_else(|| settings.logs.join("glusterd.log"));
     logging::Log::new("glusterd").file(Some(&log_file)).level(arguments.log_level).start()?;
     crate::abort_on_panic();
+    raise_file_limit();
     for directory in [settings.directory.join("lockstep"), settings.run.clone()] {
         std::fs::create_dir_all(&directory).with_context(|| directory.display().to_string())?;
     }
@@ -97,6 +102,16 @@ pub(super) fn serve(arguments: &Arguments, settings: Settings) -> anyhow::Result
     }
     tracing::info!("exiting; bricks keep running");
     Ok(Ending::Exit)
+}
+
+/// The RPC server adapts to whichever limit results.
+fn raise_file_limit() {
+    let own: Rlimit = getrlimit(Resource::Nofile);
+    let wanted: u64 = own.maximum.unwrap_or(u64::MAX).min(FILES_WANTED);
+    let _ = setrlimit(
+        Resource::Nofile,
+        Rlimit { current: own.current.map(|current| current.max(wanted)), ..own },
+    );
 }
 
 /// Loads the Raft log that holds the pool's configuration, and the pool's shared secret. A server that is not

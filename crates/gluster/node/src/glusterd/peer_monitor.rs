@@ -9,7 +9,8 @@ use gluster_api::{Volume, VolumeState};
 use gluster_engine::pool::Pool;
 use uuid::Uuid;
 
-use super::peers::{PeerReply, PeerRequest};
+use super::consensus::raft_id;
+use super::peers::{PeerConnector, PeerReply, PeerRequest};
 use super::server::Glusterd;
 
 /// The interval at which glusterd asks each peer whether it is up and which of its bricks are down.
@@ -42,6 +43,7 @@ struct PeerPoll {
     has_failed: bool,
     /// Why the last poll failed, if that was because of TLS.
     tls_error: Option<tls::Error>,
+    is_encrypted: Option<bool>,
     down_bricks: Vec<String>,
 }
 
@@ -75,6 +77,11 @@ impl PeerMonitor {
         self.lock().peers.get(&server)?.tls_error.clone()
     }
 
+    /// Whether the last poll of a peer used TLS. `None` if it got no reply.
+    pub fn is_encrypted(&self, server: Uuid) -> Option<bool> {
+        self.lock().peers.get(&server)?.is_encrypted
+    }
+
     /// The bricks that a peer last reported as down, or `None` if the peer does not reply.
     pub fn down_bricks(&self, server: Uuid) -> Option<Vec<String>> {
         let mut state = self.lock();
@@ -105,14 +112,25 @@ pub fn run(glusterd: &Glusterd) {
 }
 
 fn poll(glusterd: &Glusterd, server: Uuid) {
-    let peer = match glusterd.request(server, PeerRequest::DownBricks) {
-        Ok(PeerReply::Bricks(down_bricks)) => PeerPoll { down_bricks, ..PeerPoll::default() },
+    let reply: std::io::Result<(PeerReply, bool)> = glusterd
+        .open(raft_id(server))
+        .and_then(|mut link| Ok((link.request(&PeerRequest::DownBricks)?, link.is_encrypted())));
+    let peer = match reply {
+        Ok((PeerReply::Bricks(down_bricks), is_encrypted)) => {
+            PeerPoll { down_bricks, is_encrypted: Some(is_encrypted), ..PeerPoll::default() }
+        }
         failed => {
             let tls_error: Option<tls::Error> =
                 failed.err().and_then(|why| tls::Error::within(&why).cloned());
             PeerPoll { has_failed: true, tls_error, ..PeerPoll::default() }
         }
     };
+    let known: Option<String> = glusterd.peer_monitor.tls_error(server).map(|why| why.to_string());
+    if let Some(why) = peer.tls_error.as_ref().filter(|why| Some(why.to_string()) != known)
+        && let Some(other) = glusterd.pool().peer(server)
+    {
+        tracing::warn!("no TLS connection with glusterd on {}: {why}", other.name());
+    }
     let before = glusterd.peer_monitor.down_bricks(server);
     glusterd.peer_monitor.lock().peers.insert(server, peer);
     if glusterd.peer_monitor.down_bricks(server) != before {

@@ -1,12 +1,18 @@
 //! The protocol between the servers of a pool: Lockstep's own RPC program, on glusterd's port.
 //!
-//! A connection starts with HELLO, and every later call and reply carries a MAC derived from the pool's
-//! secret. The secret itself is sent once, to a server that joins. With management encryption all of this is inside
-//! TLS. Without it nothing is encrypted, so probing needs a trusted network, as it does upstream.
+//! A server that has a node certificate starts each connection with STARTTLS. HELLO then derives a session key from the
+//! pool's secret, with which later calls prove membership. The secret itself is sent once, to a server that joins, so
+//! probing without TLS needs a trusted network, as it does upstream.
+//!
+//! A reply without parts means that the call was not executed, because the server's certificate or authorities have
+//! changed since STARTTLS. The caller repeats it on a new connection.
 
 mod auth;
+mod channel;
 mod client;
 mod raft_transport;
+#[cfg(test)]
+mod tests;
 
 use gluster_api::{
     Brick, BrickStatistics, BrickTable, Implementation, ProcessStatus, Refusal, StatisticsQuery, TableValues,
@@ -19,9 +25,10 @@ use super::consensus::LogCopy;
 use super::replicas::{Fragment, Inspection};
 use super::signals::BrickSignal;
 
-pub use auth::{Secret, SessionMac, random};
+pub use auth::{Secret, SessionAuth, random};
+pub use channel::{Route, is_superseded};
 pub use client::{
-    PRIVILEGED_PORTS, PeerConnection, Route, read_parts, send_invitation, send_rejoin_request, send_request,
+    PRIVILEGED_PORTS, PeerConnection, read_parts, send_invitation, send_rejoin_request, send_request,
     write_parts,
 };
 pub use raft_transport::{PeerConnector, RaftTransport};
@@ -42,6 +49,9 @@ pub const REQUEST: u32 = 4;
 /// The peer RPC procedure by which a server that has lost the pool's secret asks to be invited again. It is
 /// not authenticated.
 pub const REJOIN: u32 = 5;
+/// The peer RPC procedure that continues the connection with TLS and the node certificates. It has no arguments and
+/// no results. A server without a certificate rejects it as unknown, as the first release does.
+pub const STARTTLS: u32 = 6;
 
 /// Asks a server to join the sender's pool.
 #[derive(Debug, Deserialize, Serialize)]

@@ -73,6 +73,9 @@ impl Glusterd {
                 Ok(RejoinReply::Granted) => return Ok(true),
                 Ok(RejoinReply::Refused(refusal)) => return Err(refusal),
                 Ok(RejoinReply::NotMissed) => break,
+                Err(error) if tls::Error::within(&error).is_some() => {
+                    return Refusal::new(format!("{host}: {error}"));
+                }
                 Err(error) => tracing::debug!("{host} did not answer the request to rejoin: {error}"),
             }
         }

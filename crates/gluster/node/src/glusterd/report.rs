@@ -6,10 +6,12 @@ use gluster_api::rebalance::TaskStatus;
 use gluster_api::{Volume, VolumeState};
 use gluster_client::Quorum;
 use gluster_conf::findings::{Component, Finding};
-use gluster_engine::pool::Pool;
+use gluster_conf::options;
+use gluster_engine::pool::{Peer, Pool};
 use observe::text::{bytes, count};
 use observe::{Kind, Subject, condition, metric};
 use support::{Risk, Unsupported};
+use tls::{Mode, NodeTls};
 use uuid::Uuid;
 
 use super::server::Glusterd;
@@ -36,6 +38,10 @@ impl Glusterd {
         let findings = pool.findings().into_iter().chain(self.server_findings());
         raise_unsupported_settings(&mut subject, findings, pool.unknown_keys());
         self.settings.tls.raise(&mut subject);
+        let links = pool.peers.iter().filter(|peer| servers.contains_key(&peer.id)).filter_map(|peer| {
+            self.peer_monitor.is_encrypted(peer.id).map(|is_encrypted| (peer.name().to_owned(), is_encrypted))
+        });
+        NodeTls::system().report(&mut subject, links);
         if !self.consensus().is_member() {
             subject.raise(&condition::POOL_NOT_ADOPTED, "bricks on other servers are assumed to be up");
             return subject;
@@ -52,16 +58,28 @@ impl Glusterd {
             let (name, is_up) = (peer.name(), servers.contains_key(&peer.id));
             subject.measure_with(&metric::POOL_PEER_UP, &[("peer", name)], is_up);
             if !is_up {
-                let why: String =
-                    self.peer_monitor.tls_error(peer.id).map(|why| format!(": {why}")).unwrap_or_default();
-                subject.raise_for(
-                    &condition::POOL_PEER_DOWN,
-                    name,
-                    format!("glusterd on {name} does not answer{why}"),
-                );
+                self.raise_peer_down(&mut subject, peer);
             }
         }
         subject
+    }
+
+    fn raise_peer_down(&self, subject: &mut Subject, peer: &Peer) {
+        let name: &str = peer.name();
+        let mut reason: String = format!("glusterd on {name} does not answer");
+        if let Some(why) = self.peer_monitor.tls_error(peer.id) {
+            // The advice of `tls-failed` is about node certificates, which `secure-access` does not use.
+            if self.settings.tls.config().is_none() && NodeTls::system().mode() != Mode::Off {
+                subject.raise_for(
+                    &condition::TLS_FAILED,
+                    name,
+                    format!("no TLS connection with {name}: {why}"),
+                );
+            } else {
+                reason += &format!(": {why}");
+            }
+        }
+        subject.raise_for(&condition::POOL_PEER_DOWN, name, reason);
     }
 
     fn describe_volume(&self, volume: &Volume, servers: &Servers) -> Subject {
@@ -69,6 +87,7 @@ impl Glusterd {
             Subject::new(Kind::Volume, &volume.name, format!("{}, {}", volume.state, volume.type_name()));
         subject.set("status", volume.state);
         subject.set("type", volume.type_name());
+        subject.set("bricks", Vec::from_iter(volume.bricks.iter().map(ToString::to_string)).join(" "));
         subject.measure(&metric::VOLUME_STARTED, volume.state == VolumeState::Started);
         raise_unsupported_settings(&mut subject, volume.findings(), volume.unknown_keys());
         if volume.state != VolumeState::Started {
@@ -76,6 +95,7 @@ impl Glusterd {
             return subject;
         }
         check_bricks(&mut subject, volume, servers);
+        check_data_path(&mut subject, volume);
         let needs_healer = |volume: &Volume| {
             volume.wants_self_heal()
                 && !volume.is_held(Component::Clients)
@@ -128,6 +148,19 @@ fn raise_unsupported_settings(
     }
 }
 
+/// `server.ssl` alone decides, because a brick serves either only TLS or only clear text.
+fn check_data_path(subject: &mut Subject, volume: &Volume) {
+    let is_encrypted: bool =
+        options::value(&volume.options, "server.ssl").and_then(options::boolean) == Some(true);
+    tls::node::set_link(subject, "clients", is_encrypted);
+    if !is_encrypted && NodeTls::system().mode() != Mode::Off {
+        subject.raise(
+            &condition::VOLUME_IN_CLEAR,
+            "file data is in the clear: server.ssl is off, and `lockstep tls` does not cover bricks",
+        );
+    }
+}
+
 fn check_bricks(subject: &mut Subject, volume: &Volume, servers: &Servers) {
     let mut up = Vec::new();
     for brick in &volume.bricks {
@@ -150,6 +183,13 @@ fn check_bricks(subject: &mut Subject, volume: &Volume, servers: &Servers) {
     let option = |key| volume.options.iter().find(|(set, _)| set == key).map(|(_, value)| &**value);
     let size: usize = volume.geometry.set_size();
     let quorum = Quorum::of(option("cluster.quorum-type"), option("cluster.quorum-count"), size);
+    subject.set("set_size", size);
+    subject.set("arbiter", volume.geometry.has_arbiter());
+    subject.set("server_quorum", option("cluster.server-quorum-type") == Some("server"));
+    for (key, has_first) in [("quorum", false), ("quorum_with_first", true)] {
+        let replicas: Option<usize> = (1..=size).find(|up| quorum.is_met(*up, size, has_first));
+        subject.set(key, volume.disperse_quorum().or(replicas).unwrap_or(size));
+    }
     for (number, set) in up.chunks_exact(size).enumerate() {
         let has_data = set[..size - usize::from(volume.geometry.has_arbiter())].contains(&true);
         let is_available: bool = match volume.disperse_quorum() {

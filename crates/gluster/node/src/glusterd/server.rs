@@ -116,7 +116,8 @@ impl Glusterd {
         Route {
             to: SocketAddr::new(address, self.settings.port),
             from: self.settings.bind,
-            tls: self.settings.tls.config(),
+            secure_access: self.settings.tls.config(),
+            node_tls: tls::NodeTls::system(),
         }
     }
 
@@ -136,6 +137,8 @@ impl Glusterd {
         for address in self.address_book.addresses(&self.pool(), server) {
             match reach(self.route(address)) {
                 Ok(reached) => return Ok(reached),
+                // A refused certificate says more than another address at which nothing answers.
+                Err(_) if tls::Error::within(&last).is_some() => {}
                 Err(error) => last = error,
             }
         }

@@ -3,7 +3,7 @@
 
 mod peer_calls;
 
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use gluster_format::Malformed;
 use gluster_format::dict::{Dict, Value};
@@ -11,11 +11,12 @@ use gluster_format::handshake::{Done, GetSpec, GetSpecReply, PortByBrick, PortBy
 use gluster_format::program;
 use gluster_format::rpc::Call;
 use gluster_format::xdr::{Reader, Xdr};
+use uuid::Uuid;
 
-use super::peers::{self, SessionMac};
+use super::peers::{self, SessionAuth};
 use super::server::Glusterd;
 use super::{local_user, resolve};
-use gluster_rpc::{Connection, Outcome, ProgramTable, Service, TlsConfig};
+use gluster_rpc::{Connection, LogLimit, Outcome, ProgramTable, Service, TlsConfig};
 
 /// The RPC programs that DUMP lists. The first three have upstream's names, and the fourth is the peer
 /// protocol.
@@ -33,8 +34,10 @@ const EACCES: i32 = 13;
 /// The authentication state of one connection.
 #[derive(Default)]
 pub struct Session {
-    /// The session's MAC state, which authenticates the connection's later calls. Set by the HELLO procedure.
-    mac: Mutex<Option<SessionMac>>,
+    /// Authenticates the connection's later calls, and has the UUID that the caller claims. Set by HELLO.
+    peer: Mutex<Option<(SessionAuth, Option<Uuid>)>>,
+    /// The node's certificate and authorities at the time of STARTTLS.
+    context: OnceLock<Arc<tls::Context>>,
 }
 
 /// Serves the RPC programs of `glusterd`.
@@ -64,6 +67,7 @@ impl ManagementService {
         connection: &Arc<Connection<Session>>,
         mut from: Reader<'_>,
     ) -> Result<Outcome, Malformed> {
+        static UNKNOWN: LogLimit = LogLimit::new();
         let request = GetSpec::read(&mut from)?;
         let key = String::from_utf8_lossy(&request.key).into_owned();
         if !is_local(connection) && self.0.withholds_volfiles() {
@@ -75,12 +79,18 @@ impl ManagementService {
             Some((volume, brick)) => self.0.served_brick_volfile(volume, brick),
             None => {
                 let text = self.0.client_volfile(&pool, &key, is_local);
-                self.0.watchers.add(connection, &key, is_local, text.clone());
+                self.0.watchers.add(connection, &key, is_local, text.as_deref());
                 text
             }
         };
+        if text.is_some() || is_local {
+            connection.subscribe();
+        }
         let Some(text) = text else {
-            tracing::info!("{:?} requested the unknown volfile {key:?}", connection.peer);
+            let name: String = format!("{key:.500}");
+            if UNKNOWN.admits(connection.peer, &name) {
+                tracing::info!("{:?} requested the unknown volfile {name:?}", connection.peer);
+            }
             return Ok(reply_with(&GetSpecReply { result: -1, errno: ENOENT, ..GetSpecReply::default() }));
         };
         let others = pool.peers.iter().filter(|peer| peer.id != self.0.id && !peer.names.is_empty());

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use gluster_format::program::Callback;
+use xxhash_rust::xxh64::xxh64;
 
 use super::service::Session;
 use gluster_rpc::Connection;
@@ -13,7 +14,12 @@ struct Watcher {
     connection: Arc<Connection<Session>>,
     key: String,
     is_local: bool,
-    text: Option<String>,
+    digest: Option<u64>,
+}
+
+/// Stands for a volfile, so that a watcher's size does not depend on its volume's.
+fn digest(text: Option<&str>) -> Option<u64> {
+    text.map(|text| xxh64(text.as_bytes(), 0))
 }
 
 /// The clients that have fetched a volfile, by connection id.
@@ -26,14 +32,13 @@ impl Watchers {
     }
 
     /// Records the volfile that a connection has fetched. `text` is `None` if there was no such volfile.
-    pub fn add(
-        &self,
-        connection: &Arc<Connection<Session>>,
-        key: &str,
-        is_local: bool,
-        text: Option<String>,
-    ) {
-        let watcher = Watcher { connection: Arc::clone(connection), key: key.to_owned(), is_local, text };
+    pub fn add(&self, connection: &Arc<Connection<Session>>, key: &str, is_local: bool, text: Option<&str>) {
+        let watcher = Watcher {
+            connection: Arc::clone(connection),
+            key: key.to_owned(),
+            is_local,
+            digest: digest(text),
+        };
         self.all().insert(connection.id, watcher);
     }
 
@@ -46,11 +51,11 @@ impl Watchers {
     /// Sends FETCHSPEC to each client whose volfile has changed, which makes it fetch the file again.
     pub fn notify_changed(&self, volfile: impl Fn(&str, bool) -> Option<String>) {
         for watcher in self.all().values_mut() {
-            let text = volfile(&watcher.key, watcher.is_local);
-            if text == watcher.text {
+            let current: Option<u64> = digest(volfile(&watcher.key, watcher.is_local).as_deref());
+            if current == watcher.digest {
                 continue;
             }
-            watcher.text = text;
+            watcher.digest = current;
             watcher.connection.notify(Callback::FetchSpec, &[]);
         }
     }

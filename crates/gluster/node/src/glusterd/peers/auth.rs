@@ -75,19 +75,26 @@ fn mac(key: &[u8], parts: &[&[u8]]) -> Hmac<Sha256> {
     mac
 }
 
-/// Authenticates the calls and replies of one connection. Each MAC covers a sequence number, which prevents
-/// replay. It does not encrypt.
+/// Shows that the calls and replies of one connection come from members of the pool.
+///
+/// Without node certificates each has a MAC that covers a sequence number, which prevents replay. With them TLS
+/// protects the messages: a call's tag only proves knowledge of the session key, and a reply has none.
 #[derive(Clone)]
-pub struct SessionMac {
+pub struct SessionAuth {
     key: [u8; 32],
     calls: u64,
+    relies_on_tls: bool,
 }
 
-impl SessionMac {
-    /// Derives the session key from the secret and the nonces of both ends.
-    pub fn new(secret: &Secret, caller: &[u8], server: &[u8]) -> Self {
-        let key = mac(&secret.0, &[b"lockstep gluster peers 1", caller, server]).finalize();
-        Self { key: key.into_bytes().into(), calls: 0 }
+impl SessionAuth {
+    /// Derives the session key from the secret, the nonces of both ends, and the name in the caller's node
+    /// certificate. That name keeps a certified host outside the pool from relaying the proofs of two members.
+    pub fn new(secret: &Secret, caller: &[u8], server: &[u8], caller_name: Option<&str>) -> Self {
+        let key: Hmac<Sha256> = match caller_name {
+            None => mac(&secret.0, &[b"lockstep gluster peers 1", caller, server]),
+            Some(name) => mac(&secret.0, &[b"lockstep gluster peers tls 1", caller, server, name.as_bytes()]),
+        };
+        Self { key: key.finalize().into_bytes().into(), calls: 0, relies_on_tls: caller_name.is_some() }
     }
 
     /// Computes the MAC with which a server proves, in its reply to the HELLO handshake call, that it knows
@@ -103,6 +110,9 @@ impl SessionMac {
     }
 
     fn call_mac(&self, procedure: u32, body: &[u8]) -> Hmac<Sha256> {
+        if self.relies_on_tls {
+            return mac(&self.key, &[b"member"]);
+        }
         mac(&self.key, &[b"call", &self.calls.to_be_bytes(), &procedure.to_be_bytes(), body])
     }
 
@@ -110,46 +120,66 @@ impl SessionMac {
         mac(&self.key, &[b"answer", &self.calls.to_be_bytes(), body])
     }
 
-    /// Advances the sequence number and computes the MAC of the next call.
+    /// Advances the sequence number and computes the tag of the next call.
     pub fn sign_call(&mut self, procedure: u32, body: &[u8]) -> Vec<u8> {
         self.calls += 1;
         self.call_mac(procedure, body).finalize().into_bytes().to_vec()
     }
 
-    /// Advances the sequence number and verifies the MAC of the next call.
+    /// Advances the sequence number and verifies the tag of the next call.
     pub fn verify_call(&mut self, procedure: u32, body: &[u8], tag: &[u8]) -> bool {
         self.calls += 1;
         self.call_mac(procedure, body).verify_slice(tag).is_ok()
     }
 
-    /// Computes the MAC of the reply to the latest call.
+    /// Computes the tag of the reply to the latest call.
     pub fn sign_reply(&self, body: &[u8]) -> Vec<u8> {
+        if self.relies_on_tls {
+            return Vec::new();
+        }
         self.reply_mac(body).finalize().into_bytes().to_vec()
     }
 
-    /// Verifies the MAC of the reply to the latest call.
+    /// Verifies the tag of the reply to the latest call.
     pub fn verify_reply(&self, body: &[u8], tag: &[u8]) -> bool {
-        self.reply_mac(body).verify_slice(tag).is_ok()
+        self.relies_on_tls || self.reply_mac(body).verify_slice(tag).is_ok()
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Secret, SessionMac};
+    use super::{Secret, SessionAuth};
 
     #[test]
     fn calls_need_the_secret_and_cannot_be_replayed() {
         let secret = Secret::new();
         let (mut caller, mut server) =
-            (SessionMac::new(&secret, b"a", b"b"), SessionMac::new(&secret, b"a", b"b"));
+            (SessionAuth::new(&secret, b"a", b"b", None), SessionAuth::new(&secret, b"a", b"b", None));
         assert!(caller.verify_proof(&server.proof()));
         let tag = caller.sign_call(4, b"question");
         let mut other = server.clone();
         assert!(server.verify_call(4, b"question", &tag));
         assert!(!server.verify_call(4, b"question", &tag), "a replayed call is rejected");
         assert!(!other.verify_call(3, b"question", &tag), "the MAC covers the procedure number");
-        let mut stranger = SessionMac::new(&Secret::new(), b"a", b"b");
+        let mut stranger = SessionAuth::new(&Secret::new(), b"a", b"b", None);
         assert!(!stranger.verify_proof(&caller.proof()));
         assert!(!stranger.verify_call(4, b"question", &tag));
+    }
+
+    #[test]
+    fn proofs_in_tls_need_the_secret_and_cannot_be_relayed() {
+        let secret = Secret::new();
+        let mut server = SessionAuth::new(&secret, b"a", b"b", Some("one"));
+        for (secret, name, is_accepted) in [
+            (&Secret::new(), Some("one"), false),
+            (&secret, Some("other"), false),
+            (&secret, None, false),
+            (&secret, Some("one"), true),
+        ] {
+            let mut caller = SessionAuth::new(secret, b"a", b"b", name);
+            assert_eq!(caller.verify_proof(&server.proof()), is_accepted);
+            assert_eq!(server.verify_call(4, b"x", &caller.sign_call(4, b"x")), is_accepted);
+        }
+        assert!(!server.verify_call(4, b"x", &server.proof()), "the server's own proof is no caller's");
     }
 }

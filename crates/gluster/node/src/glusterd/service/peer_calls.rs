@@ -1,15 +1,16 @@
 //! The serving side of the peer protocol.
 
-use std::sync::PoisonError;
+use std::sync::{Arc, PoisonError};
 
 use gluster_format::Malformed;
 use gluster_format::rpc::AcceptError;
 use gluster_format::xdr::Reader;
+use tls::{Context, Mode, NodeTls};
 use uuid::Uuid;
 
 use super::{ManagementService, Session, is_local, is_local_root};
 use crate::glusterd::consensus::raft_id;
-use crate::glusterd::peers::{self, SessionMac, random, read_parts, write_parts};
+use crate::glusterd::peers::{self, SessionAuth, random, read_parts, write_parts};
 use gluster_rpc::{Connection, Outcome};
 
 /// Why glusterd closes a connection on which it received a call of its server-to-server protocol. The message
@@ -30,6 +31,25 @@ pub(super) enum PeerCallError {
     NoHello,
     #[error("does not know the pool's secret")]
     WrongSecret,
+    #[error("has a TLS certificate without a common name; issue one that names the node")]
+    NamelessCertificate,
+}
+
+fn start_tls(connection: &Connection<Session>) -> Outcome {
+    let context: Result<Arc<Context>, tls::Error> = NodeTls::system().context();
+    if let Ok(context) = &context {
+        let _ = connection.session().context.set(Arc::clone(context));
+    }
+    Outcome::StartTls(context)
+}
+
+/// The name in the caller's node certificate, spelled as in [`tls::Summary`]. `None` without STARTTLS.
+fn caller_name(connection: &Connection<Session>) -> Result<Option<String>, PeerCallError> {
+    if connection.session().context.get().is_none() {
+        return Ok(None);
+    }
+    let name: Option<String> = connection.certificate_name().filter(|name| !name.is_empty());
+    Ok(Some(name.ok_or(PeerCallError::NamelessCertificate)?.escape_debug().collect()))
 }
 
 impl ManagementService {
@@ -46,17 +66,28 @@ impl ManagementService {
             write_parts(parts, &mut bytes);
             Ok(Outcome::Reply(bytes, Vec::new()))
         };
-        let mut session_mac = connection.session().mac.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut peer = connection.session().peer.lock().unwrap_or_else(PoisonError::into_inner);
+        let mode: Mode = NodeTls::system().mode();
         match (procedure, &parts[..]) {
+            (peers::STARTTLS, []) if connection.is_in_clear() && mode != Mode::Off => {
+                Ok(start_tls(connection))
+            }
+            _ if connection.is_in_clear() && mode == Mode::Required => Ok(Outcome::NeedsTls),
             (peers::HELLO, [caller, nonce]) => {
-                let own = random();
-                let new = SessionMac::new(&self.0.secret(), nonce, &own);
-                let proof = new.proof();
-                *session_mac = Some(new);
-                if let (Ok(id), Some(peer)) = (Uuid::from_slice(caller), connection.peer) {
-                    self.0.address_book.record(raft_id(id), peer.ip().to_canonical());
-                }
+                let own: [u8; 32] = random();
+                let auth: SessionAuth =
+                    SessionAuth::new(&self.0.secret(), nonce, &own, caller_name(connection)?.as_deref());
+                let proof: Vec<u8> = auth.proof();
+                *peer = Some((auth, Uuid::from_slice(caller).ok()));
                 reply(&[&own, &proof])
+            }
+            _ if connection
+                .session()
+                .context
+                .get()
+                .is_some_and(|context| peers::is_superseded(NodeTls::system(), context)) =>
+            {
+                reply(&[])
             }
             (peers::JOIN, _) if is_local(connection) && !is_local_root(connection) => {
                 Err(PeerCallError::UnprivilegedInvitation)
@@ -75,10 +106,15 @@ impl ManagementService {
                 );
                 reply(&[&serde_json::to_vec(&rejoin_reply)?])
             }
-            (peers::RAFT | peers::REQUEST, [mac, body]) => {
-                let session_mac = session_mac.as_mut().ok_or(PeerCallError::NoHello)?;
-                if !session_mac.verify_call(procedure, body, mac) {
+            (peers::RAFT | peers::REQUEST, [tag, body]) => {
+                let (auth, caller): &mut (SessionAuth, Option<Uuid>) =
+                    peer.as_mut().ok_or(PeerCallError::NoHello)?;
+                if !auth.verify_call(procedure, body, tag) {
                     return Err(PeerCallError::WrongSecret);
+                }
+                connection.identify();
+                if let (Some(id), Some(address)) = (caller.take(), connection.peer) {
+                    self.0.address_book.record(raft_id(id), address.ip().to_canonical());
                 }
                 let answer = if procedure == peers::RAFT {
                     self.0.consensus().receive(body)?;
@@ -87,7 +123,7 @@ impl ManagementService {
                     let request = serde_json::from_slice(body)?;
                     serde_json::to_vec(&self.0.handle_peer_request(request))?
                 };
-                reply(&[&session_mac.sign_reply(&answer), &answer])
+                reply(&[&auth.sign_reply(&answer), &answer])
             }
             _ => Ok(Outcome::Rejected(AcceptError::Procedure)),
         }
