@@ -6,6 +6,7 @@ mod cluster_stop;
 mod faults;
 mod forward;
 mod gluster;
+mod gluster_network;
 mod gluster_pool;
 mod gluster_replicas;
 mod hygiene;
