@@ -2,7 +2,7 @@
 
 import { h } from "./dom.js";
 import { duration, kindName, speed } from "./format.js";
-import { RANK, folded, href, icon, matches } from "./parts.js";
+import { folded, href, icon, matches } from "./parts.js";
 
 /**
  * @typedef {import("./parts.js").View} View
@@ -25,6 +25,10 @@ const LAYERS = [
 const ROWS_SHOWN = 8;
 /** In a narrower column, a mark is only its icon. */
 const LABELLED_COLUMN_PX = 135;
+/** In a narrower column, the server's name is set vertically. */
+const NAMED_COLUMN_PX = 58;
+/** One silent server puts many rows in doubt, which must not hide those with a known fault. */
+const URGENCY = { ok: 0, info: 0, unknown: 1, warning: 2, critical: 3 };
 const collator = new Intl.Collator("en", { numeric: true });
 
 /** @param {Row} row */
@@ -35,14 +39,14 @@ function nodesOf(row) {
 /** @param {Row[]} all @param {View} view */
 export function drawing(all, view) {
   const names = (/** @type {Row} */ row) => nodesOf(row).map((node) => view.nodes[node].name);
-  const urgency = (/** @type {Row} */ row) => (row.severity === "info" ? 0 : RANK[row.severity]);
   const rows = all
     .filter((row) => matches(view, kindName(row.kind), row.name, row.state, row.severity, ...names(row)))
-    .sort((a, b) => urgency(b) - urgency(a) || collator.compare(a.id, b.id));
+    .sort((a, b) => URGENCY[b.severity] - URGENCY[a.severity] || collator.compare(a.id, b.id));
   const used = new Set(view.id || view.filter ? rows.flatMap(nodesOf) : []);
   const columns = [...view.nodes.keys()].filter((node) => used.size === 0 || used.has(node));
   const width = document.querySelector("main").clientWidth;
-  const isDense = (width > 720 ? width - 330 : width - 24) / columns.length < LABELLED_COLUMN_PX;
+  const columnPx = (width > 720 ? width - 330 : width - 24) / columns.length;
+  const density = columnPx < NAMED_COLUMN_PX ? "dense.narrow" : columnPx < LABELLED_COLUMN_PX ? "dense" : "";
   const layer = ([title, kinds]) => {
     const own = rows.filter((row) => kinds.includes(row.kind));
     const [shown, more] = folded(own, ROWS_SHOWN, title, view);
@@ -52,7 +56,7 @@ export function drawing(all, view) {
   const servers = columns.map((node) => view.nodes[node]);
   const nothing = view.filter ? "Nothing matches the filter." : "No mirror, cluster, file system or volume is reported.";
   return h("div.card.scroll.frame",
-    h(`div.drawing.${isDense ? "dense" : ""}`, { style: `--columns: ${columns.length}` },
+    h(`div.drawing.${density}`, { style: `--columns: ${columns.length}` },
       h("div.lanes.columns", servers.map(({ contact }) => h(contact === "answering" ? "div" : "div.silent"))),
       h("div.row.servers", h("h3.label", "Servers"), h("div.columns", servers.map(server))),
       LAYERS.map(layer),

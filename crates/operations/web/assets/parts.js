@@ -15,7 +15,6 @@ import { count, kindName, time } from "./format.js";
  *   What the reader has chosen, and the servers that node numbers refer to.
  */
 
-export const RANK = { ok: 0, info: 1, warning: 2, unknown: 3, critical: 4 };
 const GLYPHS = { ok: "✓", info: "i", warning: "!", unknown: "?", critical: "✕" };
 
 /** The glyph differs as well as the colour. @param {Severity} severity */
@@ -128,5 +127,5 @@ export function problemList(all, view) {
 
 /** @param {Problem} problem */
 export function needsAction(problem) {
-  return RANK[problem.severity] >= RANK.warning;
+  return problem.severity !== "ok" && problem.severity !== "info";
 }

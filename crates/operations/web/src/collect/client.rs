@@ -12,7 +12,7 @@ use super::snapshot::Snapshot;
 use crate::gzip;
 
 /// With the interval between requests, this decides how soon a power cut shows.
-pub const SILENCE_MAX: Duration = Duration::from_secs(1);
+pub const SILENCE_MAX: Duration = Duration::from_millis(800);
 
 const TRANSFER_TIME_MAX: Duration = Duration::from_secs(10);
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
@@ -37,7 +37,8 @@ impl Client {
         }
         let socket: TcpStream = socket?;
         socket.set_nodelay(true)?;
-        socket.set_read_timeout(Some(SILENCE_MAX))?;
+        // The first answer may take longer, or an overloaded node would never be seen at all.
+        socket.set_read_timeout(Some(TRANSFER_TIME_MAX))?;
         socket.set_write_timeout(Some(SILENCE_MAX))?;
         Ok(Self { stream: Stream::new(socket, Some(&context))?, context, rests_until: Instant::now() })
     }
@@ -54,6 +55,7 @@ impl Client {
             format!("GET {PATH}?have={tag}&watched={is_watched} HTTP/1.1\r\nHost: lockstep\r\n\r\n");
         self.stream.write_all(request.as_bytes())?;
         let body: Vec<u8> = read_body(&mut self.stream)?;
+        self.stream.socket().set_read_timeout(Some(SILENCE_MAX))?;
         if body.is_empty() && !tag.is_empty() {
             return Ok(None);
         }

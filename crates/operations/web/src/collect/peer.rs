@@ -147,7 +147,7 @@ impl Peer {
 
     fn failure(&self, why: &io::Error, collector: &Collector) -> Contact {
         let why: String = match why.kind() {
-            _ if is_timeout(why) => format!("no answer within {} s", SILENCE_MAX.as_secs()),
+            _ if is_timeout(why) => format!("no answer within {} s", SILENCE_MAX.as_secs_f32()),
             kind if why.raw_os_error().is_some() => kind.to_string(),
             _ => why.to_string(),
         };

@@ -95,6 +95,9 @@ fn tab_to(browser: &mut Browser, text: &str) {
 }
 
 fn keyboard(browser: &mut Browser) {
+    browser.write("/nothing");
+    browser.shows(".drawing", "Nothing matches");
+    browser.press("Escape");
     browser.write("/vol157");
     browser.until("all('.row.volume').length === 1 && all('.server').length === 3");
     tab_to(browser, "vol157");
