@@ -3,6 +3,7 @@
 //! `demo migrate` needs kernel nodes, which a lab does not have, so the `interop` program runs it.
 //! The demo uses the same build as the tests.
 
+mod console;
 mod lab;
 mod proc_drbd;
 mod screen;
@@ -15,6 +16,8 @@ use std::ffi::OsString;
 use std::fs::OpenOptions;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
+
+use anyhow::Context;
 
 use crate::process;
 use crate::setup;
@@ -113,6 +116,8 @@ fn run_in_lab(workspace: &Workspace, plot: Plot, keep: bool) -> anyhow::Result<b
             note_speeds();
             if keep {
                 screen.narrate(&lab.how_to_look_around(plot));
+                let address: String = console::start(&lab, plot).context("cannot start the web console")?;
+                screen.narrate(&format!("The web console is at {address}"));
             } else {
                 lab.take_down(&screen)?;
             }
