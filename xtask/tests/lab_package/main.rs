@@ -1,8 +1,12 @@
-//! The Debian package of the binary under test, in lab servers that systemd runs.
+//! The ways to install the binary under test, in lab servers that systemd runs.
 
+mod ansible;
 mod cluster;
 mod dlm_service;
+mod elsewhere;
 mod originals;
 mod pacemaker;
+mod playbook;
+mod rpm;
 mod site;
 mod standalone;

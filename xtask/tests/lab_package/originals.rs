@@ -41,7 +41,7 @@ fn the_package_leaves_the_originals_alone_and_goes_without_a_trace() {
 
 /// Lists the path, type and link target of every file on `server` in the directories that installing
 /// Lockstep's package, or its links, can change.
-fn files(server: &Server<'_>) -> BTreeSet<String> {
+pub fn files(server: &Server<'_>) -> BTreeSet<String> {
     let list = "shopt -s nullglob
         find /etc /usr/{bin,sbin,local/{bin,sbin,share},lib/{ocf,systemd,udev,sysusers.d}} /usr/{lib,share,share/doc}/locks* \
             /usr/local/lib/systemd /usr/share/{man/man?,bash-completion} /var/lib/lockstep \

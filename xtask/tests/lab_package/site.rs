@@ -2,9 +2,11 @@
 //! units.
 
 use std::fs::File;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use tempfile::TempDir;
 use testing_lab::{TestLab, program};
 
 const TIMEOUT: Duration = Duration::from_secs(90);
@@ -16,6 +18,15 @@ pub const EXAMPLES: &str = "/usr/share/doc/lockstep/examples";
 /// inode.
 pub const INSTALL: &str = "dpkg --install /root/lockstep.deb";
 
+pub const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+pub const HERE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/lab_package");
+
+/// Takes dpkg away from a server, and tells rpm about the base system, so that it checks dependencies.
+pub const AS_RED_HAT: &str = r"rm /etc/debian_version /usr/bin/dpkg* /etc/logrotate.d/glusterfs*
+    libraries=$(ls /lib/*-linux-gnu/{libc.so.6,libm.so.6,libgcc_s.so.1,ld-linux*} | /usr/lib/rpm/elfdeps --provides | xargs)
+    HEADER=$(echo Provides: $libraries 'rtld(GNU_HASH)' /bin/sh /bin/bash coreutils systemd util-linux system-release) bash stand-in base 9
+    rpm --install base.rpm";
+
 /// Returns a command that runs `script` in `bash -eo pipefail`. A shell function makes `lockstep` refer to
 /// the packaged binary, because the lab's own comes first in PATH.
 fn bash(script: &str) -> String {
@@ -23,38 +34,85 @@ fn bash(script: &str) -> String {
     format!("bash -eo pipefail -c 'lockstep() {{ /usr/bin/lockstep \"$@\"; }}\n{script}'")
 }
 
+pub fn cargo_home() -> PathBuf {
+    std::env::var_os("CARGO_HOME").map_or_else(|| std::env::home_dir().unwrap().join(".cargo"), PathBuf::from)
+}
+
 pub struct Site {
     lab: TestLab,
-    names: &'static [&'static str],
+    names: Vec<&'static str>,
+    packages: TempDir,
 }
 
 impl Site {
-    /// Builds the Debian package and boots a lab server for each of `names`, with addresses from 10.0.0.2 on.
-    /// Each server gets the named empty disks.
-    pub fn boot(test: &str, names: &'static [&'static str], disks: &[&str]) -> Self {
-        let directory = tempfile::tempdir().unwrap();
-        let deb = directory.path().join("lockstep.deb");
-        let mut xtask = Command::new(env!("CARGO_BIN_EXE_xtask"));
-        xtask.args(["package", "--fast", "--binary"]).arg(program()).arg("--output").arg(&deb);
-        assert!(xtask.status().unwrap().success());
+    /// Creates a lab with these networks and no servers.
+    pub fn new(test: &str, networks: &[(&str, &str)]) -> Self {
         let lab = TestLab::new(test);
-        lab.nova(&["network-create", "net", "10.0.0.0/24"]);
-        let writer = concat!("/root/writer.py=", env!("CARGO_MANIFEST_DIR"), "/tests/lab_package/writer.py");
-        for name in names {
-            let boot = "boot --image Originals --flavor 4 --no-public --no-service-net --nic net-id=net";
-            lab.nova(&Vec::from_iter(boot.split(' ').chain(["--file", writer, name])));
-            let mut upload = lab.command("nova", &["ssh", name, "cat > /root/lockstep.deb"]);
-            assert!(upload.stdin(File::open(&deb).unwrap()).status().unwrap().success());
-            for disk in disks {
-                let volume = format!("{name}-{disk}");
-                lab.nova(&["volume-create", "--display-name", &volume, "1"]);
-                lab.nova(&["volume-attach", name, &volume, &format!("/dev/{disk}")]);
-            }
+        for (name, addresses) in networks {
+            lab.nova(&["network-create", name, addresses]);
         }
-        let site = Self { lab, names };
-        // The lab would unmount what the package's units forget. Indexing manual pages takes long.
-        site.all("systemctl mask --quiet lab-unmount; rm -f /var/lib/man-db/auto-update /etc/drbd.d/*.res");
+        Self { lab, names: Vec::new(), packages: tempfile::tempdir().unwrap() }
+    }
+
+    /// Boots a server for each of `names`, with addresses from 10.0.0.2 on, and the named empty disks.
+    pub fn bare(test: &str, names: &[&'static str], disks: &[&str]) -> Self {
+        let mut site = Self::new(test, &[("net", "10.0.0.0/24")]);
+        names.iter().for_each(|name| site.add(name, &["net"], disks));
         site
+    }
+
+    /// [`Self::bare`], with the Debian package's file in each server.
+    pub fn boot(test: &str, names: &[&'static str], disks: &[&str]) -> Self {
+        let site = Self::bare(test, names, disks);
+        site.upload(&site.package("deb"), "/root/lockstep.deb");
+        site
+    }
+
+    pub fn add(&mut self, name: &'static str, networks: &[&str], disks: &[&str]) {
+        let boot = "boot --image Originals --flavor 4 --no-public --no-service-net";
+        let mut options = Vec::from_iter(networks.iter().map(|network| format!("--nic=net-id={network}")));
+        options.extend(["writer.py", "stand-in"].map(|file| format!("--file=/root/{file}={HERE}/{file}")));
+        self.lab
+            .nova(&Vec::from_iter(boot.split(' ').chain(options.iter().map(String::as_str)).chain([name])));
+        for disk in disks {
+            let volume = format!("{name}-{disk}");
+            self.lab.nova(&["volume-create", "--display-name", &volume, "1"]);
+            self.lab.nova(&["volume-attach", name, &volume, &format!("/dev/{disk}")]);
+        }
+        self.names.push(name);
+        // The lab would unmount what the package's units forget. Indexing manual pages takes long.
+        self.server(name)
+            .run("systemctl mask --quiet lab-unmount; rm -f /var/lib/man-db/auto-update /etc/drbd.d/*.res");
+    }
+
+    /// Packages the binary under test as `deb` or `rpm`.
+    pub fn package(&self, format: &str) -> PathBuf {
+        self.revision(format, 1)
+    }
+
+    pub fn revision(&self, format: &str, revision: u32) -> PathBuf {
+        let file = self.packages.path().join(format!("{revision}.{format}"));
+        let mut xtask = Command::new(env!("CARGO_BIN_EXE_xtask"));
+        xtask.args(["package", "--fast", &format!("--revision={revision}"), "--binary"]).arg(program());
+        assert!(xtask.arg("--output").arg(&file).status().unwrap().success());
+        file
+    }
+
+    pub fn upload(&self, file: &Path, destination: &str) {
+        for name in &self.names {
+            let mut upload = self.lab.command("nova", &["ssh", name, &format!("cat > {destination}")]);
+            assert!(upload.stdin(File::open(file).unwrap()).status().unwrap().success());
+        }
+    }
+
+    /// Hides the checkout, cargo's copies of it and the lab's own binary from the servers, until they reboot.
+    pub fn isolate(&self) {
+        self.all(&format!(
+            "for d in '{}' '{}'; do test ! -d \"$d\" || mount -t tmpfs none \"$d\"; done
+            umount --lazy /usr/local/bin/lockstep || true; rm /usr/local/bin/lockstep",
+            Path::new(REPOSITORY).canonicalize().unwrap().display(),
+            cargo_home().display()
+        ));
     }
 
     pub fn lab(&self) -> &TestLab {
@@ -69,7 +127,7 @@ impl Site {
     /// command on a peer.
     pub fn all(&self, script: &str) {
         std::thread::scope(|scope| {
-            for name in self.names {
+            for name in &self.names {
                 scope.spawn(|| self.server(name).run(script));
             }
         });
