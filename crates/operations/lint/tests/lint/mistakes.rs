@@ -136,19 +136,19 @@ cases! {
 
 #[test]
 fn a_certificate_needs_the_lock_managers_second_port() {
-    let root = Scratch::of("pair");
+    let mut root = Scratch::of("pair");
     root.write("etc/lockstep/tls/node.pem", "");
     assert!(root.expect(Code::FirewallBlocksPort, ":INPUT DROP").reason.contains("21065"));
 }
 
 #[test]
 fn network_managers_files_tell_which_interface_a_peer_uses() {
-    let root = Scratch::of("pair");
+    let mut root = Scratch::of("pair");
     root.write("etc/network/interfaces", "");
     assert!(root.lint().findings.iter().all(|finding| finding.code != Code::FirewallBlocksPort));
     root.write(
         "etc/NetworkManager/system-connections/storage.nmconnection",
-        "[connection]\ninterface-name=ens4\n[ipv4]\naddress1=10.0.0.1/24,10.0.0.254\n",
+        "[connection]\ninterface-name=ens4\n[ipv4]\naddress1=10.0.1.1/24,10.0.1.254\n",
     );
     assert!(root.expect(Code::FirewallBlocksPort, ":INPUT DROP").reason.contains("7788"));
 }
