@@ -106,6 +106,8 @@ const LAYERS: &[(Layer, &[&str])] = &[
             "metrics",
             "siege",
             "status",
+            "tls-admin",
+            "web",
         ],
     ),
     (Layer::Binary, &["lockstep"]),
@@ -135,6 +137,7 @@ const WITHIN_LAYER: &[(&str, &str)] = &[
     ("cluster-controller", "cluster-scheduler"),
     ("fuse", "block"),
     ("gluster-conf", "gluster-format"),
+    ("gluster-rpc", "logging"),
     ("gluster-rpc", "observe"),
     ("gluster-rpc", "tls"),
     ("gluster-tools", "lint"),
@@ -144,7 +147,10 @@ const WITHIN_LAYER: &[(&str, &str)] = &[
     ("observe", "control"),
     ("observe", "os"),
     ("threads", "os"),
+    ("tls", "observe"),
+    ("tls-admin", "status"),
     ("ublk", "block"),
+    ("web", "status"),
 ];
 
 /// The permitted dependencies on engine crates (state machines without I/O): pairs of a crate and an
