@@ -90,7 +90,8 @@ fn cargo_install_from_git_runs_the_mirror() {
     }
     let root = tempfile::tempdir().unwrap();
     let url = format!("file://{}", Path::new(REPOSITORY).canonicalize().unwrap().display());
-    let mut cargo = Command::new(env!("CARGO"));
+    // Through rustup, which keeps the toolchain file of a dependency from choosing another compiler.
+    let mut cargo = Command::new("cargo");
     cargo.args(["install", "--locked", "--debug", "--git", &url, "lockstep", "--root", "."]);
     cargo.args(std::env::var("LOCKSTEP_TEST_COMMIT").map(|commit| format!("--rev={commit}")));
     cargo.current_dir(&root).env_remove("CARGO_TARGET_DIR").env("CARGO_INCREMENTAL", "0");
