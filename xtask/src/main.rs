@@ -213,6 +213,8 @@ fn run(command: Command) -> anyhow::Result<bool> {
             bench::run(&workspace, &name, json.as_deref(), quick, options.into_iter().flatten().collect())
         }
         Command::Install { prefix, binary } => install::run(&workspace, &binary.path(&workspace)?, &prefix),
-        Command::Package { options, binary } => packaging::run(&workspace, &binary.path(&workspace)?, &options),
+        Command::Package { options, binary } => {
+            packaging::run(&workspace, &binary.path(&workspace)?, &options)
+        }
     }
 }
