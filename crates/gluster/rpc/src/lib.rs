@@ -9,7 +9,6 @@ mod admission;
 pub mod client;
 mod connection;
 mod listener;
-mod log_limit;
 mod programs;
 mod server;
 mod socket;
@@ -25,7 +24,7 @@ use gluster_format::xdr::Reader;
 
 pub use connection::Connection;
 pub use listener::{LISTEN_BACKLOG, Listener};
-pub use log_limit::LogLimit;
+pub use logging::LogLimit;
 pub use programs::ProgramTable;
 pub use server::Server;
 pub use socket::{Progress, Socket};

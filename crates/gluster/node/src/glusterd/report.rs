@@ -185,7 +185,7 @@ fn check_bricks(subject: &mut Subject, volume: &Volume, servers: &Servers) {
     let quorum = Quorum::of(option("cluster.quorum-type"), option("cluster.quorum-count"), size);
     subject.set("set_size", size);
     subject.set("arbiter", volume.geometry.has_arbiter());
-    subject.set("server_quorum", option("cluster.server-quorum-type") == Some("server"));
+    subject.set("server_quorum", volume.wants_server_quorum());
     for (key, has_first) in [("quorum", false), ("quorum_with_first", true)] {
         let replicas: Option<usize> = (1..=size).find(|up| quorum.is_met(*up, size, has_first));
         subject.set(key, volume.disperse_quorum().or(replicas).unwrap_or(size));

@@ -16,6 +16,8 @@ use super::{
     RejoinRequest, Secret, SessionAuth,
 };
 
+const PARTS_MAX: usize = 8;
+
 /// The source ports that only root can bind, excluding those of well-known services.
 pub const PRIVILEGED_PORTS: Range<u16> = 665..1024;
 
@@ -69,10 +71,11 @@ pub fn write_parts(parts: &[&[u8]], to: &mut Vec<u8>) {
     }
 }
 
-/// Decodes consecutive XDR opaques until the input ends.
+/// Decodes consecutive XDR opaques until the input ends. Each costs memory even if it is empty, so it stops
+/// at a number that no call or reply has.
 pub fn read_parts(mut from: Reader<'_>) -> Result<Vec<Vec<u8>>, gluster_format::Malformed> {
     let mut parts = Vec::new();
-    while !from.rest().is_empty() {
+    while !from.rest().is_empty() && parts.len() < PARTS_MAX {
         parts.push(Bytes::read(&mut from)?.into_owned());
     }
     Ok(parts)
