@@ -4,10 +4,12 @@ use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use futures_util::future::select;
 use http_body_util::{BodyExt, Full};
 use hyper::body::{Bytes, Incoming};
+use hyper::header::{CONNECTION, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -23,6 +25,9 @@ use crate::{Config, Reply, Request, Response, Status, TlsSource};
 
 /// hyper panics at a smaller buffer.
 const BUFFER_BYTES_MIN: usize = 8192;
+
+/// A client's certificate is checked only in the handshake, so this limits how long a withdrawn one works.
+const CONNECTION_AGE_MAX: Duration = Duration::from_secs(60);
 
 /// A request for the handler, with the channel for its reply.
 pub type Call = (Request, oneshot::Sender<Reply>);
@@ -66,6 +71,7 @@ impl Service {
         client: SocketAddr,
         activity: &Activity,
     ) -> io::Result<()> {
+        let opened: Instant = Instant::now();
         http1::Builder::new()
             .half_close(true)
             .title_case_headers(true)
@@ -76,7 +82,7 @@ impl Service {
             .max_buf_size(self.config.head_bytes_max.max(BUFFER_BYTES_MIN))
             .serve_connection(
                 TokioIo::new(stream),
-                service_fn(|request| self.answer(request, client, activity)),
+                service_fn(|request| self.answer(request, client, activity, opened)),
             )
             .await
             .map_err(io::Error::other)
@@ -87,6 +93,7 @@ impl Service {
         request: hyper::Request<Incoming>,
         client: SocketAddr,
         activity: &Activity,
+        opened: Instant,
     ) -> io::Result<hyper::Response<Full<Bytes>>> {
         let (head, mut incoming): (Parts, Incoming) = request.into_parts();
         let mut body: Vec<u8> = Vec::new();
@@ -106,7 +113,12 @@ impl Service {
         if response.is_kept_alive() {
             activity.enter(Phase::KeptAlive);
         }
-        response.encode(&self.config).map_err(io::Error::other)
+        let mut encoded: hyper::Response<Full<Bytes>> =
+            response.encode(&self.config).map_err(io::Error::other)?;
+        if opened.elapsed() >= CONNECTION_AGE_MAX {
+            encoded.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+        }
+        Ok(encoded)
     }
 
     async fn defer(

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use observe::{Kind, Severity, metric};
+use observe::{Kind, Severity, condition, metric};
 use serde_json::{Value, json};
 
 use super::objects::{Object, View};
@@ -15,6 +15,10 @@ struct Loss<'a> {
     node: usize,
     /// The output of `lockstep cluster explain --if-lost`.
     scheduler: Option<&'a str>,
+}
+
+fn is_adopted(pool: &View) -> bool {
+    pool.subject().conditions.iter().all(|raised| raised.code != condition::POOL_NOT_ADOPTED.code)
 }
 
 impl Picture {
@@ -65,6 +69,10 @@ impl<'a> Loss<'a> {
             Kind::Cluster => self.cluster(object.best()),
             Kind::Resource => self.resource(object),
             Kind::Filesystem => self.filesystem(object),
+            Kind::Pool if !is_adopted(object.best()) => Some((
+                Severity::Unknown,
+                "The pool is not adopted, so its members and its quorum are unknown.".to_owned(),
+            )),
             Kind::Pool => self.pool(object.best()).map(|(left, all)| match 2 * left > all {
                 true => {
                     (Severity::Info, format!("{left} of {all} servers would remain, which is a majority."))
@@ -105,7 +113,8 @@ impl<'a> Loss<'a> {
         let is_member: bool =
             view.node() == self.node || view.members().any(|(name, is_up)| is_up && self.is_lost(name));
         // The members do not include the reporting server, which makes up for the lost one.
-        is_member.then(|| (view.members().filter(|(_, is_up)| *is_up).count(), view.members().count() + 1))
+        (is_member && is_adopted(view))
+            .then(|| (view.members().filter(|(_, is_up)| *is_up).count(), view.members().count() + 1))
     }
 
     fn volume(&self, volume: &Object) -> Option<Effect> {
@@ -135,6 +144,10 @@ impl<'a> Loss<'a> {
                 format!("It runs there. Ask the scheduler with `lockstep cluster explain --if-lost {name}`."),
             ));
         };
+        // Another cluster may have a resource of the same name.
+        let cluster: &View =
+            self.picture.of_kind(Kind::Cluster).find_map(|cluster| cluster.on(resource.best().node()))?;
+        cluster.members().find(|(name, _)| self.is_lost(name))?;
         let prefix: String = format!("  * {} ", resource.name());
         let future: &str = text.lines().find_map(|line| line.strip_prefix(&prefix))?;
         let is_blocked = |line: &str| {

@@ -129,3 +129,10 @@ fn a_shared_file_system_needs_the_cluster_s_votes() {
     assert_eq!(picture.loss_verdicts(), [Severity::Critical, Severity::Warning]);
     assert!(picture.loss("a").unwrap().to_string().contains("depends on the cluster c"));
 }
+
+#[test]
+fn nothing_is_predicted_for_a_pool_that_is_not_adopted() {
+    let mut pool = Subject::new(Kind::Pool, "gluster", "not adopted");
+    pool.raise(&condition::POOL_NOT_ADOPTED, "");
+    assert_eq!(Picture::new(&[node("a", vec![pool])]).loss_verdicts(), [Severity::Unknown]);
+}
