@@ -54,7 +54,9 @@ def tls_obstacles(params, active):
     is_required = os.path.exists("/etc/lockstep/tls/required")
     if is_required and params["products"] and not params["has_tls"]:
         yield "This host requires TLS: set lockstep_tls_directory."
-    if params["has_tls"] and not is_required and active:
+    # glusterd reads secure-access only when it starts, but its clients at each connection.
+    is_pool_in_clear = "glusterd" in active and not os.path.exists("/var/lib/glusterd/secure-access")
+    if params["has_tls"] and active and (not is_required or is_pool_in_clear):
         yield f"Requiring TLS would cut off {', '.join(active)}: run `lockstep stop mounts; lockstep stop daemons` on all hosts first."
     if params["has_tls"] and "gluster" in params["products"]:
         for path in glob.glob("/etc/ssl/glusterfs.*"):

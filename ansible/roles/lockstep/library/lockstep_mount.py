@@ -21,6 +21,14 @@ def write_fstab(module, lines):
     module.run_command(["systemctl", "daemon-reload"], check_rc=True)
 
 
+def merged_options(wanted: str, entries: list) -> str:
+    """Keeps the options that an administrator has added to the line."""
+    own = wanted.split(",")
+    names = {option.split("=")[0] for option in own}
+    present = [option for line in entries[:1] for field in line.split()[3:4] for option in field.split(",")]
+    return ",".join(own + [option for option in present if option.split("=")[0] not in names])
+
+
 def main():
     required = {"required": True}
     module = AnsibleModule(
@@ -39,13 +47,14 @@ def main():
     is_mounted = module.run_command(findmnt + ["--source", source])[0] == 0
     if not is_mounted and (module.run_command(findmnt)[0] == 0 or os.path.isfile(path) or any(Path(path).glob("*"))):
         module.fail_json(msg=f"A mount would hide what is in {path}: move that away, or choose another mount point.")
-    entry = f"{source} {path} {module.params['file_system']} {module.params['options']} 0 0"
+    options = merged_options(module.params["options"], entries)
+    entry = f"{source} {path} {module.params['file_system']} {options} 0 0"
     wanted = [entry if line in entries else line for line in lines] if entries else lines + [entry]
     if not module.check_mode:
         # Only what can be mounted is entered, so that a failure cannot block the next boot.
         if not is_mounted:
             os.makedirs(path, exist_ok=True)
-            mount = ["mount", "-t", module.params["file_system"], "-o", module.params["options"], source, path]
+            mount = ["mount", "-t", module.params["file_system"], "-o", options, source, path]
             module.run_command(mount, check_rc=True)
         if wanted != lines:
             write_fstab(module, wanted)

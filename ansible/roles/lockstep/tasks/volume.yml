@@ -2,7 +2,7 @@
 - name: Name the servers
   ansible.builtin.blockinfile:
     path: /etc/hosts
-    marker: "# {mark} the Ansible role lockstep"
+    marker: "# {mark} the Ansible role lockstep, volume {{ lockstep_volume }}"
     block: |
       {% for node in _lockstep_brick_nodes %}
       {{ node.address if _lockstep_is_brick else node.client_address }} {{ node.pool_name }}
