@@ -165,6 +165,7 @@ const SCENARIOS: &[Scenario<Stage>] = &[
     scenario!("one-of-ours-loses-power", TWO_OF_OURS, |cluster| failures::power_cut(cluster, 3)),
     scenario!("ours-dies-holding-file-locks", TWO_OF_OURS, file_locks::holder_dies),
     scenario!("the-kernels-dlm_controld-is-killed", TWO_OF_OURS, failures::lock_manager_killed),
+    scenario!("tls-beside-a-kernel", TWO_OF_OURS, lock_manager::tls_beside_a_kernel),
     scenario!("ours-is-cut-off", TWO_OF_OURS, failures::cut_off),
     scenario!("ours-merges-with-its-locks", TWO_OF_OURS, lock_manager::stateful_merge),
     scenario!("ours-dies-while-recovering", TWO_OF_OURS, failures::second_cut),

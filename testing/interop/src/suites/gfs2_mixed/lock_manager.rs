@@ -149,3 +149,33 @@ pub fn fence_ack(cluster: &mut Cluster) -> anyhow::Result<()> {
     cluster.refresh_statfs()?;
     cluster.rejoin(3, victim.implementation())?.expect("cat $top/file", "kept")
 }
+
+/// Our two nodes get certificates while all three append to one file. They must switch to TLS with each other, and
+/// go on in the clear with the kernel, also after mounting again.
+pub fn tls_beside_a_kernel(cluster: &mut Cluster) -> anyhow::Result<()> {
+    let ours: Vec<_> = cluster.nodes().into_iter().filter(|node| !node.is_kernel()).collect();
+    let [first, second] = &ours[..] else { anyhow::bail!("this needs two Lockstep nodes") };
+    cluster.format_and_mount()?;
+    let archive: String =
+        first.run("lockstep tls create /run/made node >&2; tar czC /run/made node | base64 -w0")?;
+    let append: &str = "for i in $(seq 50); do echo $i >>$top/log; sleep 0.1; done";
+    cluster.on_all(|node| {
+        if !node.is_kernel() {
+            node.run(&format!(
+                "echo {} | base64 -d | tar xzC /run; lockstep tls install /run/node",
+                archive.trim()
+            ))?;
+        }
+        node.run(append)
+    })?;
+    first.run(&format!(
+        "until lockstep tls status | grep ': TLS to {}'; do sleep 1; done",
+        address(second.id())
+    ))?;
+    first.refused("lockstep tls require", "no TLS to")?;
+    cluster.unmount_all()?;
+    cluster.mount_all(OPTIONS)?;
+    cluster.on_all(|node| node.run(append))?;
+    cluster.on_all(|node| node.expect("wc -l <$top/log", "300"))?;
+    ours.iter().try_for_each(|node| node.run("rm -r /etc/lockstep/tls").map(drop))
+}
