@@ -69,6 +69,7 @@ const VARIABLES: &[(&str, &str)] = &[
     ("LOCKSTEP_PROGRAM", "Internal: the program through which a DRBD handler reads /proc/drbd."),
     ("LOCKSTEP_PROTOCOL_MAX", "The highest DRBD protocol version to offer, from 86 to 101 (the default)."),
     ("LOCKSTEP_RUN", "The directory of sockets and runtime state (default /run/lockstep)."),
+    ("LOCKSTEP_TLS_DIR", "The directory of the node's certificates (default /etc/lockstep/tls)."),
     ("LOCKSTEP_EVENT", "Set for hooks: the type of the event."),
     ("LOCKSTEP_SEVERITY", "Set for hooks: the event's severity."),
     ("LOCKSTEP_MESSAGE", "Set for hooks: the event's text."),

@@ -72,7 +72,7 @@ pub fn require(node: &NodeTls, force: bool) -> anyhow::Result<String> {
         obstacles.join("\n  ")
     );
     files::write(&node.directory().join(REQUIRED_FILE), b"", Readers::All)?;
-    Ok("this node now requires TLS".to_owned())
+    Ok("this node now requires TLS from other nodes; GlusterFS volumes follow their own options server.ssl and client.ssl".to_owned())
 }
 
 pub fn prefer(node: &NodeTls) -> anyhow::Result<String> {

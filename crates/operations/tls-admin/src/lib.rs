@@ -56,7 +56,7 @@ enum Command {
         #[arg(long)]
         force: bool,
     },
-    /// Refuse every link without TLS on this node
+    /// Refuse DRBD, cluster, DLM and glusterd peers without TLS on this node
     Require {
         /// Do so even if that breaks a link that is in use
         #[arg(long)]
