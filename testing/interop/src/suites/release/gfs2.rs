@@ -74,7 +74,7 @@ pub fn upgrade(old: &Path, current: &Path) {
             ["not upgraded: DRBD daemon", "not upgraded: GFS2 on /dev/drbd0", "not upgraded: cluster daemon"];
         node.prints(3, "lockstep upgrade", &kept);
         node.install_certificate(b);
-        node.prints(1, "lockstep tls require", &["cluster lab: its daemon runs a release without TLS"]);
+        node.prints(1, "lockstep tls require 2>&1", &["cluster lab: its daemon runs a release without TLS"]);
         assert_shared([a, b]);
         // drbd.service takes the resource down at shutdown; this one was brought up by hand.
         node.run("systemctl start drbd");
