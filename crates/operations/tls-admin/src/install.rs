@@ -27,6 +27,11 @@ pub fn install(source: &Path, node: &NodeTls, force: bool) -> anyhow::Result<Str
         format!("{} is not a usable copy of a node's directory from `lockstep tls create`", source.display())
     };
     let new: Arc<Context> = usable(offered.context()).with_context(unusable)?;
+    ensure!(
+        offered.mode() != Mode::Required || node.mode() == Mode::Required,
+        "`install` does not set the mode: remove {}, and run `lockstep tls require` afterwards",
+        source.join(REQUIRED_FILE).display()
+    );
     // A node trusts an authority before it presents a certificate from it.
     let mut wanted: Vec<(&str, Readers)> = vec![(AUTHORITIES_FILE, Readers::All), (NODE_FILE, Readers::None)];
     let mut console: Option<Arc<Context>> = node.console_context().ok();

@@ -77,6 +77,8 @@ fn mistakes_are_refused() {
     }
     assert_refused(install(&made, &a, false), "node.pem: the file is missing");
     assert_refused(require(&NodeTls::new(root.path()), true), "`lockstep tls install` first");
+    fs::write(made.join("a/required"), "").unwrap();
+    assert_refused(install(&made.join("a"), &a, false), "does not set the mode");
     fs::write(made.join("authority.json"), "{").unwrap();
     assert_refused(rotate(&made, 1), "is damaged");
     fs::remove_file(made.join("authority.json")).unwrap();
