@@ -13,6 +13,9 @@ use crate::file_system::{FileSystem, WITHDRAW_POLL_INTERVAL};
 use crate::lock_dlm::LockDlm;
 use crate::transaction::state::Core;
 
+/// The most demotions that are in flight at the lock manager.
+const PIPELINE_DEPTH: usize = 64;
+
 impl FileSystem {
     /// Starts the threads that answer other nodes' requests. They end with the connection to the lock manager.
     pub(crate) fn start_glock_threads(self: &Arc<Self>, dlm: &Arc<LockDlm>) {
@@ -55,8 +58,10 @@ impl FileSystem {
     fn demote_loop(self: &Arc<Self>, dlm: &LockDlm) -> Result<(), Error> {
         while let Some(demotions) = self.next_demotable(dlm)? {
             self.write_back_changes(&demotions)?;
-            demotions.into_iter().try_for_each(|demotion| self.demote(dlm, demotion))?;
-            self.cluster.notify();
+            for batch in demotions.chunks(PIPELINE_DEPTH) {
+                self.demote(dlm, batch)?;
+                self.cluster.notify();
+            }
         }
         Ok(())
     }
@@ -74,23 +79,26 @@ impl FileSystem {
         self.checkpoint_glocks(&demotions.iter().map(|one| one.name).collect(), changed_in)
     }
 
-    fn demote(self: &Arc<Self>, dlm: &LockDlm, demotion: Demotion) -> Result<(), Error> {
-        let Demotion { name, target, is_delete_requested, .. } = demotion;
-        let mut core: MutexGuard<'_, Core> = self.core()?;
-        let lvb: Lvb = core.lvb(name);
-        let is_quota: bool = name.kind == LockKind::Quota && target.is_none();
-        let quota_to_sync: Option<QuotaId> =
-            if is_quota { core.quotas.invalidate(name.number) } else { None };
-        drop(core);
-        if target.is_none() {
-            self.invalidate_glock(name);
+    fn demote(self: &Arc<Self>, dlm: &LockDlm, batch: &[Demotion]) -> Result<(), Error> {
+        let mut changes: Vec<(LockName, Option<LockMode>, Lvb)> = Vec::new();
+        let mut quotas_to_sync: Vec<QuotaId> = Vec::new();
+        for &Demotion { name, target, is_delete_requested, .. } in batch {
+            let mut core: MutexGuard<'_, Core> = self.core()?;
+            changes.push((name, target, core.lvb(name)));
+            if name.kind == LockKind::Quota && target.is_none() {
+                quotas_to_sync.extend(core.quotas.invalidate(name.number));
+            }
+            drop(core);
+            if target.is_none() {
+                self.invalidate_glock(name);
+            }
+            if is_delete_requested {
+                self.unlinked.verify_later(name.number);
+            }
         }
-        if is_delete_requested {
-            self.unlinked.verify_later(name.number);
-        }
-        dlm.demote(name, target, lvb).map_err(|errno| self.lock_module_failed(errno))?;
-        self.with_glocks(|glocks| glocks.finish_change(name, target))?;
-        if let Some(id) = quota_to_sync {
+        dlm.demote(&changes).map_err(|errno| self.lock_module_failed(errno))?;
+        self.with_glocks(|glocks| batch.iter().for_each(|one| glocks.finish_change(one.name, one.target)))?;
+        for id in quotas_to_sync {
             // Another node has synced its usage of a limited quota, so this node does too. The periodic sync
             // repeats one that fails.
             self.queue_work(move |fs| fs.sync_quotas_of(&[id]).or(Ok(())));

@@ -26,6 +26,8 @@ const SHORT_HOLD_AND_WAIT_MAX: Duration = Duration::from_millis(300);
 /// The delay before retrying the lookup of an inode that another node is deleting.
 const IOPEN_RETRY_DELAY: Duration = Duration::from_millis(1);
 
+const EXPIRY_WAIT_MAX: Duration = Duration::from_millis(100);
+
 /// Keeps a set of glocks from being demoted until dropped (`struct gfs2_holder`). Must be dropped on the
 /// thread that acquired it.
 pub(crate) struct GlockHolders<'a> {
@@ -179,6 +181,9 @@ impl FileSystem {
     pub(crate) fn acquire_glocks(&self, required: &RequiredGlocks) -> Result<GlockHolders<'_>, Error> {
         let Some(dlm) = self.cluster.dlm() else { return Ok(GlockHolders::empty(self)) };
         self.release_reply_glocks();
+        if required.keys().any(|name| name.kind == LockKind::Iopen) {
+            self.yield_to_expiry()?;
+        }
         let mut acquisition: Acquisition<'_> = Acquisition::new(self, dlm);
         // The glock that was granted after the latest back-off. It is kept while the others are acquired again.
         let mut kept: Option<LockName> = None;
@@ -202,6 +207,19 @@ impl FileSystem {
             }
             return Ok(acquisition.holders);
         }
+    }
+
+    /// Waits for one round of releases if idle glocks accumulate. The wait is limited, because the demote worker may
+    /// itself be waiting for the kernel, and the kernel for this request.
+    fn yield_to_expiry(&self) -> Result<(), Error> {
+        let mut core: MutexGuard<'_, Core> = self.core()?;
+        let Some(backlog) = glock_table(&mut core).expiry_backlog() else { return Ok(()) };
+        self.cluster.notify();
+        let since: Instant = Instant::now();
+        while glock_table(&mut core).expiry_backlog() == Some(backlog) && since.elapsed() < EXPIRY_WAIT_MAX {
+            core = self.cluster.wait(core, EXPIRY_WAIT_MAX.saturating_sub(since.elapsed()));
+        }
+        Ok(())
     }
 
     /// Acquires the glock of inode `ino` and holds it until the result is dropped.

@@ -52,7 +52,7 @@ impl FileSystem {
         let Some(dlm) = self.cluster.dlm() else { return Ok(()) };
         let name: LockName = LockName::iopen(ino);
         let target: Option<LockMode> = self.with_glocks(|glocks| glocks.begin_release_iopen(name))?;
-        dlm.demote(name, target, EMPTY_LVB).map_err(|errno| self.lock_module_failed(errno))?;
+        dlm.demote(&[(name, target, EMPTY_LVB)]).map_err(|errno| self.lock_module_failed(errno))?;
         self.with_glocks(|glocks| glocks.finish_change(name, target))?;
         self.cluster.notify();
         Ok(())

@@ -22,6 +22,12 @@ use super::thread::is_held_by_thread;
 /// Maximum number of inodes whose glocks stay cached after the kernel has forgotten them.
 const IDLE_INODES_MAX: usize = 10_000;
 
+/// The most idle inodes that one round of the demote worker releases. Other nodes' requests wait for that round.
+const EXPIRY_BATCH: usize = 256;
+
+/// With more idle inodes than this, operations on further inodes wait for the demote worker.
+const IDLE_INODES_BACKLOG: usize = IDLE_INODES_MAX + 16 * EXPIRY_BATCH;
+
 /// The state of an inode's pages in the kernel's page cache.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 enum PageCacheState {
@@ -98,6 +104,8 @@ pub(crate) struct GlockTable {
     waiters: u32,
     /// Inodes that the kernel has forgotten or may never learn of, oldest first. It may have looked some of them up since.
     idle_inodes: VecDeque<u64>,
+    /// The number of entries that have left `idle_inodes`.
+    expired: u64,
     /// For each inode, the number of open files through which its pages may be modified by a mapping.
     mapped: FxHashMap<u64, u32>,
     /// Until this time, mapped files without cached pages get none.

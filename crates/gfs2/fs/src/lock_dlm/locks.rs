@@ -135,24 +135,35 @@ impl LockDlm {
         locks.into_iter().map(|new| self.finish_try(new)).collect()
     }
 
-    /// Demotes a lock to `target`, or releases it if that is `None`. An exclusive resource group or quota glock
-    /// leaves `lvb` for the next holder.
-    pub(crate) fn demote(&self, name: LockName, target: Option<LockMode>, lvb: Lvb) -> Result<(), Errno> {
-        let Some(lock) = self.lock_id(name) else { return Ok(()) };
-        let flags: Flags = self.lvb_flags(name, LockMode::Exclusive);
-        if let Some(mode) = target.map(dlm_mode) {
-            return expect_granted(
-                self.call(lock, &ClientRequest::Convert { lock, mode, flags, lvb })?.result,
-            );
+    /// Demotes each lock to its mode, or releases it if that is `None`, in one round trip. An exclusive resource
+    /// group or quota glock leaves the value block for the next holder.
+    pub(crate) fn demote(&self, changes: &[(LockName, Option<LockMode>, Lvb)]) -> Result<(), Errno> {
+        let mut requests: Vec<ClientRequest> = Vec::new();
+        let mut pending: Vec<(u64, LockName, Option<LockMode>)> = Vec::new();
+        for &(name, target, lvb) in changes {
+            let Some(lock) = self.lock_id(name) else { continue };
+            let flags: Flags = self.lvb_flags(name, LockMode::Exclusive);
+            requests.push(match target.map(dlm_mode) {
+                Some(mode) => ClientRequest::Convert { lock, mode, flags, lvb },
+                None => ClientRequest::Unlock { lock, flags, lvb },
+            });
+            pending.push((lock, name, target));
         }
-        self.call(lock, &ClientRequest::Unlock { lock, flags, lvb })?;
-        self.state().locks.remove(name);
+        self.connection.send_all(&requests)?;
+        for (lock, name, target) in pending {
+            let result: LockResult = self.wait_for_completion(lock)?.result;
+            if target.is_some() {
+                expect_granted(result)?;
+            } else {
+                self.state().locks.remove(name);
+            }
+        }
         Ok(())
     }
 
     /// Releases a lock, and leaves an empty value block if it has one.
     pub(crate) fn unlock(&self, name: LockName) -> Result<(), Errno> {
-        self.demote(name, None, EMPTY_LVB)
+        self.demote(&[(name, None, EMPTY_LVB)])
     }
 
     /// Releases all locks of one kind. No other thread may be using them.

@@ -83,8 +83,11 @@ impl GlockTable {
     }
 
     /// Marks the glocks of future inodes as changing and returns them, except those that this node knows already. They
-    /// expire like those of idle inodes.
+    /// expire like those of idle inodes, so there are none while the expiry is behind.
     pub(in crate::glock) fn begin_new_inodes(&mut self, inodes: &[u64]) -> Vec<(LockName, LockMode)> {
+        if self.expiry_backlog().is_some() {
+            return Vec::new();
+        }
         let needs = inodes.iter().flat_map(|ino| LockName::of_new_inode(*ino));
         let wanted: Vec<(LockName, LockMode)> =
             needs.filter(|(name, _)| !self.glocks.contains_key(name)).collect();

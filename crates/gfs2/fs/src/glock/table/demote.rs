@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use threads::Instant;
 
-use super::{Glock, GlockTable, IDLE_INODES_MAX, PageCacheState};
+use super::{EXPIRY_BATCH, Glock, GlockTable, IDLE_INODES_BACKLOG, IDLE_INODES_MAX, PageCacheState};
 use crate::glock::name::{LockKind, LockMode, LockName};
 
 /// A glock demotion or release that has been decided on and is yet to be carried out. The glock is marked as
@@ -114,14 +114,22 @@ impl GlockTable {
 
     /// Queues the glocks of the oldest idle inodes for release, as if another node had requested them.
     fn expire_idle_inodes(&mut self) {
-        while self.idle_inodes.len() > IDLE_INODES_MAX {
+        let mut queued: usize = 0;
+        while self.idle_inodes.len() > IDLE_INODES_MAX && queued < EXPIRY_BATCH {
             let ino: u64 = self.idle_inodes.pop_front().expect("the queue is not empty");
-            if self.glocks.get(&LockName::iopen(ino)).is_none_or(|iopen| !iopen.is_in_use()) {
-                self.demote_requests.extend(
-                    [LockName::inode(ino), LockName::iopen(ino)].map(|name| (name, LockMode::Exclusive)),
-                );
+            self.expired += 1;
+            let names: [LockName; 2] = [LockName::inode(ino), LockName::iopen(ino)];
+            let [inode, iopen]: [Option<&Glock>; 2] = names.map(|name| self.glocks.get(&name));
+            if iopen.map_or(inode.is_some(), |iopen| !iopen.is_in_use()) {
+                self.demote_requests.extend(names.map(|name| (name, LockMode::Exclusive)));
+                queued += 1;
             }
         }
+    }
+
+    /// If inodes become idle faster than their glocks are released, a number that each round of releases changes.
+    pub(in crate::glock) fn expiry_backlog(&self) -> Option<u64> {
+        (self.idle_inodes.len() > IDLE_INODES_BACKLOG).then_some(self.expired)
     }
 
     /// Starts to give up the exclusive iopen glock after a deletion, and drops the deletion's holder. Returns the
@@ -154,6 +162,25 @@ mod tests {
         table.request_demote(name, LockMode::Exclusive, now);
         table.plan_demotions(now);
         assert!(table.is_usable(name, LockMode::Shared));
+    }
+
+    #[test]
+    fn another_node_does_not_wait_for_a_backlog_of_idle_inodes() {
+        let (mut table, now, last) = (GlockTable::default(), Instant::now(), 3 * IDLE_INODES_MAX as u64);
+        for ino in 1..=last {
+            table
+                .glocks
+                .insert(LockName::inode(ino), Glock { mode: Some(LockMode::Shared), ..Glock::default() });
+            table.idle_inodes.push_back(ino);
+        }
+        table.request_demote(LockName::inode(last), LockMode::Exclusive, now);
+        let backlog = table.expiry_backlog().unwrap();
+        let round = table.plan_demotions(now).demotions;
+        assert_eq!(round.len(), EXPIRY_BATCH + 1);
+        assert!(round.iter().any(|one| one.name.number == last));
+        assert_ne!(table.expiry_backlog().unwrap(), backlog);
+        while !table.plan_demotions(now).demotions.is_empty() {}
+        assert_eq!((table.idle_inodes.len(), table.expiry_backlog()), (IDLE_INODES_MAX, None));
     }
 
     #[test]
