@@ -107,6 +107,11 @@ impl<S> Connection<S> {
         self.socket.peer_name()
     }
 
+    /// `None` without TLS 1.3.
+    pub fn channel_binding(&self) -> Option<tls::ChannelBinding> {
+        self.socket.channel_binding()
+    }
+
     /// Whether the client is connected over TCP without TLS.
     pub fn is_in_clear(&self) -> bool {
         self.peer.is_some() && !self.socket.is_encrypted()

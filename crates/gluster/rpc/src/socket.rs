@@ -73,6 +73,10 @@ impl Socket {
         lock(self.session.get()?).peer_name()
     }
 
+    pub fn channel_binding(&self) -> Option<tls::ChannelBinding> {
+        lock(self.session.get()?).channel_binding()
+    }
+
     pub fn is_encrypted(&self) -> bool {
         self.session.get().is_some()
     }

@@ -10,6 +10,8 @@ pub enum Error {
     Serve { address: SocketAddr, source: io::Error },
     #[error("{}: {why}", path.display())]
     File { path: PathBuf, why: String },
+    #[error(transparent)]
+    Pem(tls::Error),
     #[error(
         "{0}; a password is needed with --password-file and on any address but loopback: run `lockstep web --set-password` as root"
     )]

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
 
 use crate::certificate::Certificate;
@@ -12,6 +12,9 @@ use crate::error::Error;
 use crate::revocation::RevocationList;
 
 const FILE_BYTES_MAX: u64 = 16 << 20;
+
+/// Windows editors start a file with this, and `cat` then puts it before any entry. The parser would skip that entry.
+const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
 /// Where a host's TLS files are, and the limits on its connections. All files are in PEM format.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -53,7 +56,11 @@ impl PemFile {
         };
         match read(&mut file.bytes) {
             Ok(length) if length as u64 > FILE_BYTES_MAX => Err(file.error("it is larger than 16 MiB")),
-            Ok(_) => Ok(file),
+            Ok(_) => {
+                let lines = file.bytes.split_inclusive(|byte| *byte == b'\n');
+                let bytes = lines.flat_map(|line| line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(line));
+                Ok(Self { bytes: bytes.copied().collect(), ..file })
+            }
             Err(why) if why.kind() == io::ErrorKind::NotFound => Err(file.error("the file is missing")),
             Err(why) => Err(file.error(why)),
         }
@@ -69,7 +76,7 @@ impl PemFile {
     ) -> Result<Vec<T>, Error> {
         let each = Der::pem_slice_iter(&self.bytes).enumerate().map(|(index, der)| {
             let malformed = |why: String| self.error(format!("entry {} is malformed: {why}", index + 1));
-            let der: Der = der.map_err(|why| malformed(why.to_string()))?;
+            let der: Der = der.map_err(|why| malformed(describe(&why)))?;
             parse(der.as_ref()).map_err(|why| malformed(why.to_string()))
         });
         each.collect()
@@ -86,9 +93,36 @@ impl PemFile {
     }
 
     pub fn private_key(&self) -> Result<PrivateKeyDer<'static>, Error> {
-        PrivateKeyDer::from_pem_slice(&self.bytes)
-            .map_err(|_| self.error("it holds no unencrypted private key in PEM format"))
+        PrivateKeyDer::from_pem_slice(&self.bytes).map_err(|why| match why {
+            pem::Error::MissingSectionEnd { .. } => self.error(describe(&why)),
+            _ => self.error("it holds no unencrypted private key in PEM format"),
+        })
     }
+}
+
+/// The parser's own messages print the offending line as numbers, and that line may hold a key.
+fn describe(why: &pem::Error) -> String {
+    match why {
+        pem::Error::MissingSectionEnd { .. } => {
+            "an END line is missing, so the file may be truncated".to_owned()
+        }
+        pem::Error::IllegalSectionStart { .. } => "its BEGIN line must end with five dashes".to_owned(),
+        pem::Error::Base64Decode(_) => "it is not valid Base64".to_owned(),
+        why => why.to_string(),
+    }
+}
+
+/// Reads a certificate chain and its private key, for a server that does not verify its clients.
+///
+/// # Errors
+/// If a file cannot be read, or lacks its entry.
+pub fn read_identity(
+    chain: &Path,
+    key: &Path,
+) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>), Error> {
+    let certificates: Vec<Certificate> = PemFile::read("certificate", chain)?.certificates()?;
+    let chain = certificates.into_iter().map(|certificate| certificate.der);
+    Ok((chain.collect(), PemFile::read("private key", key)?.private_key()?))
 }
 
 /// The contents of all files that [`Settings`] name.

@@ -25,8 +25,8 @@ mod verifier;
 
 pub use context::{Context, Loader, Summary};
 pub use error::{Error, Rejection};
-pub use files::Settings;
+pub use files::{Settings, read_identity};
 pub use halves::{Encryptor, Reader};
 pub use node::{Mode, NodeTls};
-pub use session::{Session, is_tls_record};
+pub use session::{ChannelBinding, Session, is_tls_record};
 pub use stream::Stream;

@@ -10,6 +10,9 @@ use crate::context::Context;
 use crate::error::Error;
 use crate::verifier::Verifier;
 
+/// A value that both ends of one connection share, and no other connection has: RFC 9266's `tls-exporter`.
+pub type ChannelBinding = [u8; 32];
+
 /// Whether `bytes` begin like a TLS alert or handshake record, as far as they go.
 pub fn is_tls_record(bytes: &[u8]) -> bool {
     matches!(bytes, [0x15 | 0x16] | [0x15 | 0x16, 3] | [0x15 | 0x16, 3, 0..=4, ..])
@@ -48,6 +51,14 @@ impl Session {
     pub fn peer_name(&self) -> Option<String> {
         let der = self.connection.peer_certificates().filter(|_| !self.is_handshaking())?.first()?;
         Some(Certificate::parse(der).ok()?.common_name())
+    }
+
+    /// `None` during the handshake, and before TLS 1.3, where a relay can give two connections the same keys.
+    pub fn channel_binding(&self) -> Option<ChannelBinding> {
+        if self.is_handshaking() || self.connection.protocol_version()? != rustls::ProtocolVersion::TLSv1_3 {
+            return None;
+        }
+        self.connection.export_keying_material([0; 32], b"EXPORTER-Channel-Binding", Some(&[])).ok()
     }
 
     /// Consumes bytes from the socket, and appends the plaintext that they complete.

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use crate::context::Context;
 use crate::error::Error;
-use crate::session::Session;
+use crate::session::{ChannelBinding, Session};
 
 /// How long a handshake may take in all, however slowly the peer sends it.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -103,6 +103,11 @@ impl Stream {
 
     pub const fn is_encrypted(&self) -> bool {
         self.session.is_some()
+    }
+
+    /// See [`Session::channel_binding`].
+    pub fn channel_binding(&self) -> Option<ChannelBinding> {
+        self.session.as_ref()?.channel_binding()
     }
 
     /// Takes the stream apart for non-blocking use: the socket, the session, and plaintext that was not read.

@@ -242,6 +242,8 @@ fn an_unusable_file_is_named() {
     let good = site.settings(&own, &[&own]);
     let (missing, damaged) = (site.0.path().join("missing"), site.0.path().join("damaged"));
     std::fs::write(&damaged, "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n").unwrap();
+    let cut = site.0.path().join("cut");
+    std::fs::write(&cut, &std::fs::read(own.key()).unwrap()[..100]).unwrap();
     let with = |adjust: &dyn Fn(&mut Settings)| {
         let mut settings = good.clone();
         adjust(&mut settings);
@@ -256,6 +258,8 @@ fn an_unusable_file_is_named() {
         (with(&|it| it.key = missing.clone()), "TLS private key /missing: the file is missing"),
         (with(&|it| it.authorities = missing.clone()), "list of authorities /missing: the file is missing"),
         (with(&|it| it.authorities = damaged.clone()), "/damaged: entry 1 is malformed"),
+        (with(&|it| it.authorities = cut.clone()), "the file may be truncated"),
+        (with(&|it| it.key = cut.clone()), "the file may be truncated"),
         (with(&|it| it.certificate = own.key()), "it holds no certificate"),
         (with(&|it| it.key = own.certificate()), "it holds no unencrypted private key"),
         (with(&|it| it.key = other.key()), "it does not belong to the certificate"),
@@ -264,6 +268,36 @@ fn an_unusable_file_is_named() {
     ] {
         assert!(message.contains(part), "{message}");
     }
+}
+
+#[test]
+fn no_entry_is_lost_to_a_byte_order_mark() {
+    let site = Site::new();
+    let [server, client] = ["server", "client"].map(|name| site.root(name));
+    for path in [server.certificate(), server.key(), client.certificate()] {
+        let text = std::fs::read_to_string(&path).unwrap().replace('\n', "\r\n");
+        std::fs::write(path, format!("\u{feff}{text}")).unwrap();
+    }
+    let [first, second] = [&server, &client].map(|own| site.settings(own, &[&server, &client]));
+    expect(handshake(&first, &second), ["client", "echo"]);
+}
+
+#[test]
+fn a_channel_binding_belongs_to_one_connection() {
+    let site = Site::new();
+    let own = site.root("web");
+    let context = Loader::default().load(&site.settings(&own, &[&own])).unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let connect = || {
+        std::thread::scope(|scope| {
+            let server = scope.spawn(|| Stream::accept(listener.accept().unwrap().0, &context).unwrap());
+            let socket = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+            let client = Stream::new(socket, Some(&context)).unwrap();
+            assert_eq!(server.join().unwrap().channel_binding(), client.channel_binding());
+            client.channel_binding().unwrap()
+        })
+    };
+    assert_ne!(connect(), connect());
 }
 
 #[test]

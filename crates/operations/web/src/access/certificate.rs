@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 
 use http_server::TlsSource;
 use rustls::ServerConfig;
-use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use crate::error::Error;
@@ -32,14 +31,8 @@ pub fn source(chain: PathBuf, key: PathBuf) -> Result<TlsSource, Error> {
 
 #[expect(deprecated, reason = "the provider with post-quantum algorithms needs the far larger AWS-LC")]
 fn load(chain: &Path, key: &Path) -> Result<Arc<ServerConfig>, Error> {
-    let certificates: Vec<CertificateDer<'static>> = CertificateDer::pem_file_iter(chain)
-        .and_then(Iterator::collect)
-        .map_err(|why| Error::file(chain, why))?;
-    if certificates.is_empty() {
-        return Err(Error::file(chain, "no PEM certificate"));
-    }
-    let secret: PrivateKeyDer<'static> =
-        PrivateKeyDer::from_pem_file(key).map_err(|why| Error::file(key, format!("no PEM key ({why})")))?;
+    let (certificates, secret): (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>) =
+        tls::read_identity(chain, key).map_err(Error::Pem)?;
     ServerConfig::builder_with_provider(rustls::crypto::ring::default_provider().into())
         .with_safe_default_protocol_versions()
         .and_then(|builder| builder.with_no_client_auth().with_single_cert(certificates, secret))

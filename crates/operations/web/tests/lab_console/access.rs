@@ -27,7 +27,7 @@ fn an_unsafe_or_unusable_setting_is_refused() {
         ("--listen 192.0.2.1:1 --password-file none", 1, "a password is needed"),
         ("--listen 192.0.2.1:1 --password-file hash", 1, "TLS is needed"),
         ("--password-file plain", 1, "plain: expected an Argon2id hash"),
-        ("--certificate plain", 1, "plain: no PEM certificate"),
+        ("--certificate plain", 1, "plain: it holds no certificate in PEM format"),
         ("--share 127.0.0.1:0", 1, "need this node's console certificate"),
         ("--node a=127.0.0.1 --node a=127.0.0.2", 1, "a has two addresses"),
         ("--set-password --password-file hash", 1, "at least 8 characters"),

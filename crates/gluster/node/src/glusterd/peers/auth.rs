@@ -6,6 +6,7 @@ use std::path::Path;
 use hmac::{Hmac, KeyInit, Mac};
 use serde::{Deserialize, Serialize};
 use sha2::Sha256;
+use tls::ChannelBinding;
 
 use crate::glusterd::store_files::write_atomically;
 
@@ -87,14 +88,14 @@ pub struct SessionAuth {
 }
 
 impl SessionAuth {
-    /// Derives the session key from the secret, the nonces of both ends, and the name in the caller's node
-    /// certificate. That name keeps a certified host outside the pool from relaying the proofs of two members.
-    pub fn new(secret: &Secret, caller: &[u8], server: &[u8], caller_name: Option<&str>) -> Self {
-        let key: Hmac<Sha256> = match caller_name {
+    /// Derives the session key from the secret, the nonces of both ends, and the binding of a connection with node
+    /// certificates. That keeps a certified host outside the pool from relaying the proofs of two members.
+    pub fn new(secret: &Secret, caller: &[u8], server: &[u8], binding: Option<ChannelBinding>) -> Self {
+        let key: Hmac<Sha256> = match binding {
             None => mac(&secret.0, &[b"lockstep gluster peers 1", caller, server]),
-            Some(name) => mac(&secret.0, &[b"lockstep gluster peers tls 1", caller, server, name.as_bytes()]),
+            Some(binding) => mac(&secret.0, &[b"lockstep gluster peers tls 1", caller, server, &binding]),
         };
-        Self { key: key.finalize().into_bytes().into(), calls: 0, relies_on_tls: caller_name.is_some() }
+        Self { key: key.finalize().into_bytes().into(), calls: 0, relies_on_tls: binding.is_some() }
     }
 
     /// Computes the MAC with which a server proves, in its reply to the HELLO handshake call, that it knows
@@ -169,14 +170,14 @@ mod tests {
     #[test]
     fn proofs_in_tls_need_the_secret_and_cannot_be_relayed() {
         let secret = Secret::new();
-        let mut server = SessionAuth::new(&secret, b"a", b"b", Some("one"));
-        for (secret, name, is_accepted) in [
-            (&Secret::new(), Some("one"), false),
-            (&secret, Some("other"), false),
+        let mut server = SessionAuth::new(&secret, b"a", b"b", Some([1; 32]));
+        for (secret, binding, is_accepted) in [
+            (&Secret::new(), Some([1; 32]), false),
+            (&secret, Some([2; 32]), false),
             (&secret, None, false),
-            (&secret, Some("one"), true),
+            (&secret, Some([1; 32]), true),
         ] {
-            let mut caller = SessionAuth::new(secret, b"a", b"b", name);
+            let mut caller = SessionAuth::new(secret, b"a", b"b", binding);
             assert_eq!(caller.verify_proof(&server.proof()), is_accepted);
             assert_eq!(server.verify_call(4, b"x", &caller.sign_call(4, b"x")), is_accepted);
         }

@@ -9,7 +9,7 @@ use gluster_format::rpc::AcceptError;
 use gluster_format::xdr::Reader;
 use gluster_rpc::{TlsConfig, client};
 use socket2::{Domain, Socket, Type};
-use tls::{Context, Mode, NodeTls, Stream};
+use tls::{ChannelBinding, Context, Mode, NodeTls, Stream};
 
 use super::{PROGRAM, STARTTLS, read_parts, write_parts};
 
@@ -70,9 +70,10 @@ impl Channel {
         self.stream.is_encrypted()
     }
 
-    /// The name in the node certificate that this end has presented.
-    pub(super) fn own_name(&self) -> Option<String> {
-        self.context.as_ref().map(|context| context.summary().name)
+    /// `None` unless the stream uses the node certificates.
+    pub(super) fn binding(&self) -> io::Result<Option<ChannelBinding>> {
+        let too_old = || io::Error::other("the server chose TLS 1.2, but peer calls need TLS 1.3");
+        self.context.as_ref().map(|_| self.stream.channel_binding().ok_or_else(too_old)).transpose()
     }
 
     /// Whether a new connection might be protected differently. The other server can get a certificate at any time.

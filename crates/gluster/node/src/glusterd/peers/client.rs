@@ -54,7 +54,7 @@ fn greet(route: &Route, own: Uuid, secret: &Secret) -> io::Result<(Channel, Sess
     let nonce: [u8; 32] = random();
     let answer: Vec<Vec<u8>> = channel.exchange(HELLO, &[own.as_bytes(), &nonce])?;
     let [other, proof] = &answer[..] else { return Err(malformed_reply()) };
-    let auth: SessionAuth = SessionAuth::new(secret, &nonce, other, channel.own_name().as_deref());
+    let auth: SessionAuth = SessionAuth::new(secret, &nonce, other, channel.binding()?);
     if !auth.verify_proof(proof) {
         return Err(io::Error::new(
             io::ErrorKind::PermissionDenied,

@@ -5,7 +5,7 @@ use std::sync::{Arc, PoisonError};
 use gluster_format::Malformed;
 use gluster_format::rpc::AcceptError;
 use gluster_format::xdr::Reader;
-use tls::{Context, Mode, NodeTls};
+use tls::{ChannelBinding, Context, Mode, NodeTls};
 use uuid::Uuid;
 
 use super::{ManagementService, Session, is_local, is_local_root};
@@ -31,8 +31,8 @@ pub(super) enum PeerCallError {
     NoHello,
     #[error("does not know the pool's secret")]
     WrongSecret,
-    #[error("has a TLS certificate without a common name; issue one that names the node")]
-    NamelessCertificate,
+    #[error("uses TLS 1.2, but peer calls need TLS 1.3")]
+    OldTls,
 }
 
 fn start_tls(connection: &Connection<Session>) -> Outcome {
@@ -43,13 +43,10 @@ fn start_tls(connection: &Connection<Session>) -> Outcome {
     Outcome::StartTls(context)
 }
 
-/// The name in the caller's node certificate, spelled as in [`tls::Summary`]. `None` without STARTTLS.
-fn caller_name(connection: &Connection<Session>) -> Result<Option<String>, PeerCallError> {
-    if connection.session().context.get().is_none() {
-        return Ok(None);
-    }
-    let name: Option<String> = connection.certificate_name().filter(|name| !name.is_empty());
-    Ok(Some(name.ok_or(PeerCallError::NamelessCertificate)?.escape_debug().collect()))
+/// `None` without STARTTLS.
+fn binding(connection: &Connection<Session>) -> Result<Option<ChannelBinding>, PeerCallError> {
+    let context: Option<&Arc<Context>> = connection.session().context.get();
+    context.map(|_| connection.channel_binding().ok_or(PeerCallError::OldTls)).transpose()
 }
 
 impl ManagementService {
@@ -75,8 +72,7 @@ impl ManagementService {
             _ if connection.is_in_clear() && mode == Mode::Required => Ok(Outcome::NeedsTls),
             (peers::HELLO, [caller, nonce]) => {
                 let own: [u8; 32] = random();
-                let auth: SessionAuth =
-                    SessionAuth::new(&self.0.secret(), nonce, &own, caller_name(connection)?.as_deref());
+                let auth: SessionAuth = SessionAuth::new(&self.0.secret(), nonce, &own, binding(connection)?);
                 let proof: Vec<u8> = auth.proof();
                 *peer = Some((auth, Uuid::from_slice(caller).ok()));
                 reply(&[&own, &proof])
