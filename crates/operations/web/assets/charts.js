@@ -18,9 +18,15 @@ export function charts(history, showsEmpty) {
   const throughput = LAYERS.flatMap(([layer, name]) => ["write", "read"].map((way) => (
     { name: `${name} ${way}s`, values: history[`${layer}_${way}`], style: `of-${layer}.${way}`, format: speed })));
   const latency = LAYERS.map(([layer, name]) => {
-    const values = history[`${layer}_requests`]?.map((requests, at) => {
-      const time = history[`${layer}_time`]?.[at] ?? null;
-      return requests && time !== null ? time / requests : null;
+    // A mount times only a sample of its requests, so the time covers all requests since the previous sample.
+    let requests = 0;
+    const values = history[`${layer}_requests`]?.map((added, at) => {
+      const time = history[`${layer}_time`]?.[at];
+      requests += added ?? 0;
+      if (!time || !requests) return null;
+      const mean = time / requests;
+      requests = 0;
+      return mean;
     });
     return { name, values, style: `of-${layer}`, format: microseconds };
   });

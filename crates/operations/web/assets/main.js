@@ -45,13 +45,13 @@ function announce(severity, word, notice = "") {
   update(find("#health"), [icon(severity), " ", word]);
   update(find("#notice"), notice);
   find("#notice").hidden = !notice;
-  main.classList.toggle("stale", Boolean(notice) && !isPaused);
+  if (!isPaused) main.classList.toggle("stale", Boolean(notice));
   document.title = `${word} · Lockstep`;
 }
 
 function announceSilence() {
   const name = view.nodes.find((node) => node.is_local)?.name ?? location.host;
-  const age = data ? ` This is the state at ${time(receivedAt)}.` : "";
+  const age = main.hasChildNodes() && receivedAt ? ` This is the state at ${time(receivedAt)}.` : "";
   announce("unknown", "No contact", `The console on ${name} does not answer.${age} Trying again.`);
 }
 

@@ -58,7 +58,7 @@ export function events(data, view) {
 /** @type {Page} */
 export function loss({ verdicts, loss }, view) {
   const choice = ({ name }, /** @type {number} */ at) =>
-    h(`a.server.${verdicts[at]}`, { href: href(name, "loss"), "aria-current": at === loss?.node && "true" },
+    h(`a.server.${verdicts[at]}`, { "data-key": name, href: href(name, "loss"), "aria-current": at === loss?.node && "true" },
       icon(verdicts[at]), h("span.words", h("b", name), h("small", VERDICTS[verdicts[at]])));
   const cells = (effect) => [[icon(effect.severity), " ", VERDICTS[effect.severity]], objectLink(effect), prose(effect.text)];
   const server = view.nodes[loss?.node];
@@ -69,7 +69,7 @@ export function loss({ verdicts, loss }, view) {
       ? section(`Without ${server.name}`, [
         server.contact !== "answering" && empty("This server does not answer, so the list may be incomplete."),
         loss.effects.length
-          ? table(["Effect", "Object", "What would happen"], loss.effects.map(cells))
+          ? table(["Effect", "Object", "What would happen"], loss.effects.map(cells), "list", loss.effects.map(({ id }) => id))
           : empty("Nothing that is reported depends on this server."),
       ])
       : empty("Choose a server to see what depends on it."),

@@ -41,7 +41,9 @@ export function serverLinks(numbers, view, most = Infinity) {
 
 /** Sets what is between backquotes as a command. @param {string} text */
 export function prose(text) {
-  return text.split("`").map((part, at) => (at % 2 ? h("code", part) : part));
+  const parts = text.split("`");
+  // An unpaired backquote belongs to a name.
+  return parts.length % 2 === 0 ? text : parts.map((part, at) => (at % 2 ? h("code", part) : part));
 }
 
 /** @param {string} title @param {Child} content @param {Child} [aside] */
@@ -82,11 +84,14 @@ export function folded(items, limit, key, view, what = "more") {
   return [isOpen ? items : items.slice(0, limit), items.length > limit && button];
 }
 
-/** @param {Child[]} headings @param {Child[][]} rows @param {string} [layout] `list` stacks cells on a phone */
-export function table(headings, rows, layout = "list") {
-  const line = (/** @type {Child[]} */ cells) => {
+/**
+ * @param {Child[]} headings @param {Child[][]} rows @param {string} [layout] `list` stacks cells on a phone
+ * @param {string[]} [keys] what identifies each row of a list, if its text can change
+ */
+export function table(headings, rows, layout = "list", keys) {
+  const line = (/** @type {Child[]} */ cells, /** @type {number} */ at) => {
     const row = h("tr", cells.map((cell) => h("td", cell)));
-    if (layout === "list") row.dataset.key = row.textContent;
+    if (layout === "list") row.dataset.key = keys?.[at] ?? row.textContent;
     return row;
   };
   const head = h("thead", h("tr", headings.map((heading) => h("th", { scope: "col" }, heading))));
@@ -107,7 +112,7 @@ export function eventTable(events, view) {
 /** Problems with one code are folded, so that one cause does not bury another. @param {Problem[]} all @param {View} view */
 export function problemList(all, view) {
   const entry = (/** @type {Problem} */ problem, /** @type {Child} */ more) =>
-    h(`li.problem.${problem.severity}`, { "data-key": `${problem.code} ${problem.id}` },
+    h(`li.problem.${problem.severity}`, { "data-key": more ? problem.code : `${problem.code} ${problem.id}` },
       icon(problem.severity),
       h("div",
         h("p", h("strong", objectLink(problem)), ": ", h("bdi", prose(problem.reason))),

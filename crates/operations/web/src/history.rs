@@ -1,6 +1,6 @@
 //! The last minutes of each object's rates.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
@@ -24,9 +24,17 @@ impl History {
     pub fn record(&mut self, now: Instant, readings: Vec<(String, Reading)>) {
         self.0.retain(|_, points| {
             points.drain(..points.partition_point(|(at, _)| now - *at > SPAN));
-            !points.is_empty()
+            points.iter().any(|(_, reading)| !reading.is_empty())
         });
-        for (id, reading) in readings {
+        // A brick that stops is no longer reported, and its last values must not pass for current ones.
+        let reported: BTreeSet<&String> = readings.iter().map(|(id, _)| id).collect();
+        let gaps: Vec<(String, Reading)> = self
+            .0
+            .keys()
+            .filter(|id| !reported.contains(id))
+            .map(|id| (id.clone(), Reading::default()))
+            .collect();
+        for (id, reading) in readings.into_iter().chain(gaps) {
             if self.0.contains_key(&id) || !reading.is_empty() && self.0.len() < SERIES_MAX {
                 let points: &mut VecDeque<(Instant, Reading)> = self.0.entry(id).or_default();
                 if points.back().is_none_or(|(at, _)| now - *at >= STEP_MIN) {
@@ -47,5 +55,23 @@ impl History {
             }
         }
         series
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use observe::{Kind, Subject};
+
+    use super::*;
+
+    #[test]
+    fn a_series_that_is_no_longer_reported_has_a_gap_and_then_ends() {
+        let reading = crate::rates::between(&[], &[Subject::new(Kind::Mirror, "r0/0", "")], 1.0)[0].whole;
+        let (mut history, start) = (History::default(), Instant::now());
+        history.record(start, vec![("x".to_owned(), reading)]);
+        history.record(start + SPAN, Vec::new());
+        assert_eq!(history.series("x", start + SPAN)["resync"], json!([0.0, null]));
+        history.record(start + SPAN + STEP_MIN, Vec::new());
+        assert!(history.0.is_empty());
     }
 }

@@ -29,6 +29,12 @@ impl Node {
         subject.set("members", members.join(" "));
         for node in &status.nodes {
             subject.set(&format!("votes.{}", node.name), node.votes);
+            let recovery: &str = match (state.backend.waits_for_fencing(), self.can_fence(&node.name)) {
+                (false, _) => "lease",
+                (true, true) => "fencing",
+                (true, false) => "manual",
+            };
+            subject.set(&format!("recovery.{}", node.name), recovery);
             if let Some((address, _)) = node.links.first() {
                 subject.set(&format!("address.{}", node.name), address);
             }

@@ -121,7 +121,7 @@ fn saved_lint() -> Option<LintOutput> {
 fn unchecked(reason: String) -> Finding {
     let path: PathBuf = saved_lint_path();
     let mend: String = format!(
-        "As root, by hand or from cron, run `lockstep lint --json > {}`. This page shows the result for {} minutes.",
+        "As root, by hand or from cron, run `lockstep lint --json | install -m 640 -g lockstep-view /dev/stdin {}`. This page shows the result for {} minutes.",
         path.display(),
         SAVED_LINT_AGE_MAX.as_secs() / 60
     );

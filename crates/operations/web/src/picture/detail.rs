@@ -19,7 +19,7 @@ impl Picture {
             Focus::Object(object) => json!({
                 "kind": object.kind(),
                 "name": object.name(),
-                "severity": object.severity(),
+                "severity": self.drawn_severity(object),
                 "views": Value::from_iter(object.live().map(whole_view)),
             }),
             Focus::Brick(object, name) => self.brick_detail(object, name)?,

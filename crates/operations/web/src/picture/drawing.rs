@@ -78,6 +78,10 @@ impl Picture {
         }
     }
 
+    pub(super) fn drawn_severity(&self, object: &Object) -> Severity {
+        self.row(object).severity
+    }
+
     fn row<'a>(&self, object: &'a Object) -> Row<'a> {
         let (best, kind): (&View, Kind) = (object.best(), object.kind());
         let strands: Vec<Strand> = match kind {
@@ -135,7 +139,7 @@ impl Picture {
         if mirror::is_connected(object) {
             return Strand { marks, line: Line::Solid, receivers: mirror::receivers(object, &ends) };
         }
-        strand(marks, Line::Broken)
+        strand(marks, if object.best().is_live() { Line::Broken } else { Line::None })
     }
 
     pub(super) fn brick_state(&self, object: &Object, brick: &Brick<'_>) -> (Severity, String) {

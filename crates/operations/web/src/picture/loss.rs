@@ -69,10 +69,12 @@ impl<'a> Loss<'a> {
             Kind::Cluster => self.cluster(object.best()),
             Kind::Resource => self.resource(object),
             Kind::Filesystem => self.filesystem(object),
-            Kind::Pool if !is_adopted(object.best()) => Some((
-                Severity::Unknown,
-                "The pool is not adopted, so its members and its quorum are unknown.".to_owned(),
-            )),
+            Kind::Pool if !is_adopted(object.best()) => object.on(self.node).map(|_| {
+                (
+                    Severity::Unknown,
+                    "The pool is not adopted, so its members and its quorum are unknown.".to_owned(),
+                )
+            }),
             Kind::Pool => self.pool(object.best()).map(|(left, all)| match 2 * left > all {
                 true => {
                     (Severity::Info, format!("{left} of {all} servers would remain, which is a majority."))
@@ -89,7 +91,21 @@ impl<'a> Loss<'a> {
 
     fn cluster(&self, view: &View) -> Option<Effect> {
         let (name, _): (&str, bool) = view.members().find(|(name, is_up)| *is_up && self.is_lost(name))?;
-        quorum(view, view.subject().total(&metric::CLUSTER_VOTES)?.saturating_sub(votes(view, name)))
+        let (severity, text): Effect =
+            quorum(view, view.subject().total(&metric::CLUSTER_VOTES)?.saturating_sub(votes(view, name)))?;
+        let needs_lease: bool = (self.picture.objects.iter()).any(|object| {
+            matches!(object.kind(), Kind::Mirror | Kind::Lockspace) && object.on(view.node()).is_some()
+        });
+        Some(if needs_lease && view.get(&format!("recovery.{name}")) == "manual" {
+            (
+                Severity::Critical,
+                format!(
+                    "{text} No device can fence {name}, so the cluster's mirrors and GFS2 would wait for `lockstep cluster confirm-off`."
+                ),
+            )
+        } else {
+            (severity, text)
+        })
     }
 
     fn witness(&self, witness: &Object) -> Effect {
@@ -150,20 +166,24 @@ impl<'a> Loss<'a> {
         cluster.members().find(|(name, _)| self.is_lost(name))?;
         let prefix: String = format!("  * {} ", resource.name());
         let future: &str = text.lines().find_map(|line| line.strip_prefix(&prefix))?;
-        let is_blocked = |line: &str| {
-            line.contains("has no fence device") && line.split([' ', ',']).any(|word| word == resource.name())
+        let says = |phrase: &str| {
+            text.lines().any(|line| {
+                line.contains(phrase) && line.split([' ', ',']).any(|word| word == resource.name())
+            })
         };
-        Some(if text.lines().any(is_blocked) {
-            (
-                Severity::Critical,
-                format!("It {future} That would wait for you, because there is no fence device."),
-            )
+        let (severity, remark): (Severity, &str) = if resource.best().get("fence_device") == "true" {
+            // A device is usually banned from the node that it fences, and is not needed while that node is alone.
+            (Severity::Info, "")
+        } else if says("has no fence device") {
+            (Severity::Critical, " That would wait for you, because there is no fence device.")
+        } else if future.contains(" NOT ") {
+            (Severity::Critical, "")
+        } else if says("could run twice") {
+            (Severity::Warning, " Fencing is disabled, so it could run twice if the server is only cut off.")
         } else {
-            (
-                if future.contains(" NOT ") { Severity::Critical } else { Severity::Warning },
-                format!("It {future}"),
-            )
-        })
+            (Severity::Warning, "")
+        };
+        Some((severity, format!("It {future}{remark}")))
     }
 
     fn filesystem(&self, filesystem: &Object) -> Option<Effect> {
@@ -174,7 +194,9 @@ impl<'a> Loss<'a> {
         let mut others: Vec<&View> = mounts().filter(|view| view.node() != self.node).collect();
         let is_shared: bool = own.is_some_and(|own| {
             !own.get("lock_table").is_empty()
-                && others.iter().any(|other| other.get("lock_table") == own.get("lock_table"))
+                && (self.picture.of_kind(Kind::Filesystem).flat_map(Object::live)).any(|other| {
+                    other.node() != self.node && other.get("lock_table") == own.get("lock_table")
+                })
         });
         others.dedup_by(|a, b| a.get("type") == "glusterfs" && a.get("source") == b.get("source"));
         for other in others.iter().chain(own.iter().filter(|_| others.is_empty())) {

@@ -66,7 +66,13 @@ impl Node {
             (Some(own), Some(other)) if own.snapshot().run == other.snapshot().run => true,
             // Two consoles that answer at once are two nodes, even under one host name.
             _ if source.contact == Contact::Answering => false,
-            (_, Some(other)) => self.name == other.snapshot().status.host,
+            // The host name alone does not show that a silent node is the one that answers.
+            (_, Some(other)) => {
+                let mut names =
+                    other.own_names().iter().filter(|name| **name != self.name).chain(&source.names);
+                self.name == other.snapshot().status.host
+                    && (!self.answers() || names.any(|name| self.aliases.contains(name)))
+            }
             (_, None) => source.names.iter().any(|name| self.aliases.contains(name)),
         }
     }

@@ -122,7 +122,8 @@ pub fn merge(nodes: &Nodes) -> Vec<Object> {
             Kind::Mirror => &groups(views.iter(), nodes),
             Kind::Cluster | Kind::Resource | Kind::Lockspace => &clusters,
             Kind::Pool | Kind::Volume => &pools,
-            Kind::Host | Kind::Daemon | Kind::Witness | Kind::Filesystem => &BTreeMap::new(),
+            Kind::Filesystem => &mounts_of_one_source(&views),
+            Kind::Host | Kind::Daemon | Kind::Witness => &BTreeMap::new(),
         };
         let mut parts: BTreeMap<Option<usize>, Vec<View>> = BTreeMap::new();
         views
@@ -145,6 +146,23 @@ pub fn merge(nodes: &Nodes) -> Vec<Object> {
         }
     }
     objects
+}
+
+/// Maps each node to the first that has the same file system at this mount point. A mount whose daemon does not
+/// answer names no source, and joins the first.
+fn mounts_of_one_source(views: &[View]) -> BTreeMap<usize, usize> {
+    fn source(view: &View) -> Option<&str> {
+        let brick: Option<&str> =
+            view.labelled(&metric::FILESYSTEM_BRICK_CONNECTED, "brick").map(|(name, _)| name).min();
+        brick.into_iter().chain([view.get("lock_table"), view.get("source")]).find(|name| !name.is_empty())
+    }
+    let leader = |view: &View| {
+        let mut known = views.iter().filter(|other| source(other).is_some());
+        known
+            .find(|other| source(view).is_none() || source(view) == source(other))
+            .map(|other| (view.node, other.node))
+    };
+    views.iter().filter_map(leader).collect()
 }
 
 /// Maps each node that one of `views` connects with another to the first node of its group.

@@ -9,7 +9,13 @@ use super::Picture;
 use crate::collect::{Contact, Report, Snapshot, Source};
 
 fn node(name: &str, subjects: Vec<Subject>) -> Source {
-    let (time, severity, daemons, events, losses) = Default::default();
+    predicting(name, subjects, None)
+}
+
+/// `loss` is the scheduler's prediction for the loss of this node.
+fn predicting(name: &str, subjects: Vec<Subject>, loss: Option<&str>) -> Source {
+    let losses = loss.map(|text| (name.to_owned(), text.to_owned())).into_iter().collect();
+    let (time, severity, daemons, events) = Default::default();
     let status = Status { schema_version: 1, host: name.to_owned(), time, severity, subjects, daemons };
     let snapshot = Snapshot { run: uuid::Uuid::new_v4(), uptime_ms: 0, status, events, lint: None, losses };
     Source::local(Arc::new(Report::new(snapshot, None)))
@@ -134,5 +140,73 @@ fn a_shared_file_system_needs_the_cluster_s_votes() {
 fn nothing_is_predicted_for_a_pool_that_is_not_adopted() {
     let mut pool = Subject::new(Kind::Pool, "gluster", "not adopted");
     pool.raise(&condition::POOL_NOT_ADOPTED, "");
-    assert_eq!(Picture::new(&[node("a", vec![pool])]).loss_verdicts(), [Severity::Unknown]);
+    assert_eq!(
+        Picture::new(&[node("a", vec![pool]), node("b", Vec::new())]).loss_verdicts(),
+        [Severity::Unknown, Severity::Ok]
+    );
+}
+
+fn pair() -> Subject {
+    let mut cluster = Subject::new(Kind::Cluster, "c", "quorate");
+    cluster.measure(&metric::CLUSTER_VOTES, 2_u64);
+    cluster.measure(&metric::CLUSTER_QUORUM_VOTES, 1_u64);
+    for name in ["a", "b"] {
+        cluster.measure_with(&metric::CLUSTER_NODE_UP, &[("node", name)], true);
+    }
+    cluster
+}
+
+fn gfs2(directory: &str, lock_table: &str) -> Subject {
+    let mut mount = Subject::new(Kind::Filesystem, directory, "gfs2");
+    mount.set("type", "gfs2");
+    mount.set("lock_table", lock_table);
+    mount
+}
+
+#[test]
+fn the_loss_of_a_node_that_cannot_be_fenced_is_an_outage() {
+    let mut cluster = pair();
+    cluster.set("recovery.a", "manual");
+    cluster.set("recovery.b", "fencing");
+    let subjects = |at| vec![cluster.clone(), Subject::new(Kind::Lockspace, "data", ""), gfs2(at, "c:data")];
+    let picture = Picture::new(&[node("a", subjects("/one")), node("b", subjects("/two"))]);
+    assert_eq!(picture.loss_verdicts(), [Severity::Critical, Severity::Warning]);
+    assert!(picture.loss("a").unwrap().to_string().contains("confirm-off"));
+    assert!(picture.loss("b").unwrap().to_string().contains("replay its journal"));
+}
+
+#[test]
+fn a_resource_that_stops_is_an_outage_unless_it_is_a_fence_device() {
+    for (is_device, verdict) in [(false, Severity::Critical), (true, Severity::Info)] {
+        let mut resource = Subject::new(Kind::Resource, "x", "started on a");
+        resource.set("fence_device", is_device);
+        let a = predicting("a", vec![pair(), resource], Some("  * x would NOT run (now it runs on a)."));
+        assert_eq!(Picture::new(&[a, node("b", vec![pair()])]).loss_verdicts()[0], verdict);
+    }
+}
+
+#[test]
+fn different_file_systems_may_use_one_mount_point() {
+    let mounts = [("a", "c:one"), ("b", "c:two"), ("c", "c:one")];
+    let picture = Picture::new(&mounts.map(|(name, table)| node(name, vec![gfs2("/data", table)])));
+    assert_eq!(
+        Vec::from_iter(picture.objects.iter().map(|object| (object.id(), object.views().len()))),
+        [("filesystem//data@a", 2), ("filesystem//data@b", 1)]
+    );
+}
+
+#[test]
+fn a_lost_node_with_the_survivor_s_host_name_is_shown() {
+    let lost = Source { names: vec!["10.0.0.2".to_owned()], ..silent(node("localhost", Vec::new())) };
+    let picture = Picture::new(&[node("localhost", Vec::new()), lost]);
+    assert_eq!(json!(picture.problems(None))[0]["code"], "server-silent");
+}
+
+#[test]
+fn a_mirror_with_silent_ends_is_neither_healthy_nor_disconnected() {
+    let (a, b) =
+        (end("a", "b Connected Primary UpToDate"), silent(end("b", "a Connected Secondary UpToDate")));
+    assert_eq!(Picture::new(&[a.clone(), b.clone()]).detail("mirror/r0/0").unwrap()["severity"], "unknown");
+    let picture = Picture::new(&[node("c", Vec::new()), silent(a), b]);
+    assert_eq!(json!(picture.rows(None))[0]["strands"][0]["line"], "none");
 }

@@ -121,6 +121,7 @@ impl State {
     ) -> Subject {
         let (id, configuration): (&str, &Configuration) = (&primitive.id, self.cib.configuration());
         let mut subject: Subject = Subject::new(Kind::Resource, id, "stopped");
+        subject.set("fence_device", primitive.is_fence_device());
         let mut places: Vec<String> = Vec::new();
         for (level, word) in [(Level::Promoted, "promoted"), (Level::Started, "started")] {
             let nodes = instances.iter().filter(|(_, instance)| instance.at_least() == level);
