@@ -26,9 +26,9 @@ impl DlmService {
         while let Ok(bytes) = frame::receive(&mut incoming, "request", None) {
             queue.wait_for_space();
             let request: Result<ClientRequest, String> = self.accept_request(&bytes);
-            // A batch of lock requests gets one write of replies, and one to each other node.
+            // A batch of locks or unlocks gets one write of replies, and one to each other node.
             let more: Vec<ClientRequest> = match request {
-                Ok(ClientRequest::Lock { .. }) => {
+                Ok(ClientRequest::Lock { .. } | ClientRequest::Unlock { .. }) => {
                     std::iter::from_fn(|| take_buffered_lock(&mut incoming)).collect()
                 }
                 _ => Vec::new(),
@@ -90,13 +90,13 @@ impl DlmService {
     }
 }
 
-/// Takes the next request if it has been read completely, and asks for a new lock.
+/// Takes the next request if it has been read completely, and asks for a new lock or releases one.
 fn take_buffered_lock(incoming: &mut BufReader<UnixStream>) -> Option<ClientRequest> {
     let mut rest: &[u8] = incoming.buffer();
     let request: ClientRequest =
         frame::decode("request", &frame::receive(&mut rest, "request", None).ok()?).ok()?;
     let length: usize = incoming.buffer().len() - rest.len();
-    matches!(request, ClientRequest::Lock { .. }).then(|| {
+    matches!(request, ClientRequest::Lock { .. } | ClientRequest::Unlock { .. }).then(|| {
         incoming.consume(length);
         request
     })

@@ -113,6 +113,7 @@ impl FileSystem {
         loop {
             self.check_not_withdrawn()?;
             let Some(glocks) = core.glocks.as_mut().filter(|_| !dlm.has_left()) else { return Ok(None) };
+            let was_behind: bool = glocks.expiry_backlog().is_some();
             let plan: DemotePlan = glocks.plan_demotions(Instant::now());
             // Use separate threads: writeback and freezing may need glocks that other nodes release only if this
             // worker keeps demoting.
@@ -127,6 +128,10 @@ impl FileSystem {
             }
             if !plan.demotions.is_empty() {
                 return Ok(Some(plan.demotions));
+            }
+            if was_behind {
+                // Operations wait for this round, although it has nothing to release.
+                self.cluster.notify();
             }
             core = self.cluster.wait(core, plan.retry_after.unwrap_or(WITHDRAW_POLL_INTERVAL));
         }

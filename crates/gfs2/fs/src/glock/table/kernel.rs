@@ -2,7 +2,7 @@
 
 use threads::Instant;
 
-use super::{Glock, GlockTable, IDLE_INODES_MAX, PageCacheState};
+use super::{EXPIRY_BATCH, Glock, GlockTable, IDLE_INODES_MAX, PageCacheState};
 use crate::glock::name::{LockKind, LockMode, LockName};
 
 impl GlockTable {
@@ -43,7 +43,7 @@ impl GlockTable {
         if glock.lookups == 0 {
             self.idle_inodes.push_back(ino);
         }
-        self.has_waiters() || self.idle_inodes.len() > IDLE_INODES_MAX
+        self.has_waiters() || self.idle_inodes.len() > IDLE_INODES_MAX + EXPIRY_BATCH
     }
 
     /// Drops all kernel lookups, and returns the inodes whose iopen glock this node has. Another node may have left
