@@ -77,6 +77,8 @@ pub struct Handler {
     is_shared: bool,
     /// The kernel may cache directory entries, because they never go stale or can be expired.
     caches_dentries: bool,
+    /// Large files ask for zero copy, which the kernel ignores unless it was negotiated.
+    wants_zero_copy: bool,
     /// The number for the next FUSE file handle, used when several nodes share the file system.
     next_file_handle: AtomicU64,
 }
@@ -106,6 +108,7 @@ impl Handler {
             fs,
             low_space,
             traffic: Traffic::default(),
+            wants_zero_copy: request.over_io_uring,
             notifier,
             flags,
             root,
@@ -196,7 +199,7 @@ impl Handler {
                     self.fs.read_for_page_cache(ino, offset, into).map_err(errno_of)
                 });
             }
-            return call.answer_read(size, |into| self.fs.read(ino, offset, into).map_err(errno_of));
+            return self.read(call, ino, offset, size);
         }
         if matches!(request.operation, Operation::Getattr(args) if self.low_space.must_defer(&self.fs, args))
         {

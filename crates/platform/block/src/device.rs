@@ -2,7 +2,7 @@
 
 use std::fs::{File, OpenOptions};
 use std::io;
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::atomic::AtomicU64;
@@ -50,6 +50,11 @@ pub trait Device: Send + Sync {
     /// # Errors
     /// If the disk fails or does not support discards. Callers may ignore this.
     fn discard(&self, offset: u64, len: u64) -> io::Result<()>;
+
+    /// A descriptor from which the caller may read this range itself, into page-aligned memory.
+    fn descriptor_for(&self, _offset: u64, _len: usize) -> Option<BorrowedFd<'_>> {
+        None
+    }
 
     /// Hints that this range will be read soon.
     fn will_read(&self, offset: u64, len: u64) {
@@ -210,6 +215,13 @@ impl Device for FileDevice {
         let size_bytes = rustix::fs::seek(&self.file, rustix::fs::SeekFrom::End(0))?;
         self.size_bytes.store(size_bytes, Relaxed);
         Ok(size_bytes)
+    }
+
+    fn descriptor_for(&self, offset: u64, len: usize) -> Option<BorrowedFd<'_>> {
+        let is_whole: bool =
+            offset.is_multiple_of(ALIGNMENT_BYTES as u64) && len.is_multiple_of(ALIGNMENT_BYTES);
+        let is_direct: bool = self.shared_sector_bytes.is_some() || is_whole && len >= DIRECT_BYTES_MIN;
+        Some(self.direct.as_ref().filter(|_| is_direct).unwrap_or(&self.file).as_fd())
     }
 
     fn read_at(&self, into: &mut [u8], offset: u64) -> io::Result<()> {

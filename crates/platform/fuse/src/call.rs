@@ -1,7 +1,7 @@
 //! A request bundled with the channel for its reply.
 
 use std::io::IoSlice;
-use std::sync::Arc;
+use std::sync::{Arc, MutexGuard};
 
 use block::Buffer;
 use rustix::io::Errno;
@@ -10,7 +10,7 @@ use crate::abi::opcode;
 use crate::answer::Answer;
 use crate::device::Device;
 use crate::request::{Malformed, Operation, Request};
-use crate::ring::Slot;
+use crate::ring::{Pages, Slot};
 use crate::session::{Message, answer};
 
 /// A request that awaits its reply. It may be answered later and from any thread. If it is dropped
@@ -82,23 +82,34 @@ impl Call {
     }
 
     /// Replies to a READ of `size` bytes. `read` fills a page-aligned buffer and returns the number of bytes.
-    pub fn answer_read(mut self, size: u32, read: impl FnOnce(&mut [u8]) -> Result<usize, Errno>) {
+    pub fn answer_read(self, size: u32, read: impl FnOnce(&mut [u8]) -> Result<usize, Errno>) {
+        self.answer_read_into_pages(size, |into, _| read(into));
+    }
+
+    /// Like `answer_read`. If the request has lent its pages, `read` may put any part there instead of in the buffer.
+    pub fn answer_read_into_pages(
+        mut self,
+        size: u32,
+        read: impl FnOnce(&mut [u8], Option<&mut Pages>) -> Result<usize, Errno>,
+    ) {
         match &self.channel {
             ReplyChannel::Device(_) => {
                 // `Buffer` recycles its memory, because fresh pages cost more than the read itself.
                 let mut bytes = Buffer::new(size as usize);
-                match read(&mut bytes) {
+                match read(&mut bytes, None) {
                     Ok(len) => self.send(Ok(&[IoSlice::new(&bytes[..len])])),
                     Err(error) => self.send(Err(error)),
                 }
             }
             ReplyChannel::Ring(slot) => {
                 // Keep the message until `read` returns, so that a panic in it fails the request.
-                let outcome =
-                    read(self.message.as_mut().expect("not answered yet").payload_mut(size as usize));
+                let message: &mut Message = self.message.as_mut().expect("not answered yet");
+                let mut pages: Option<MutexGuard<'_, Pages>> = slot.pages(message);
+                let outcome: Result<usize, Errno> =
+                    read(message.payload_mut(size as usize), pages.as_deref_mut());
+                drop(pages);
                 self.reply_state = ReplyState::Sent;
-                let payload = self.message.take().expect("not answered yet").into_payload();
-                slot.reply_in_place(payload, outcome);
+                slot.reply_in_place(self.message.take().expect("not answered yet"), outcome);
             }
         }
     }
@@ -116,7 +127,7 @@ impl Call {
                     tracing::error!(operation = opcode::name(opcode), %why, "cannot send a FUSE reply to the kernel");
                 }
             }
-            ReplyChannel::Ring(slot) => slot.reply_with_copy(message.into_payload(), outcome),
+            ReplyChannel::Ring(slot) => slot.reply_with_copy(message, outcome),
         }
     }
 }

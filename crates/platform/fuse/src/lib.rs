@@ -96,7 +96,7 @@ pub use mount::{FLAGS, Mount, abort, detach, remount, unmount};
 pub use notifier::Notifier;
 pub use pruning::Pruning;
 pub use request::{Extensions, Label, Malformed, Offer, Operation, Request, Unique};
-pub use ring::Ring;
+pub use ring::{Pages, Ring};
 pub use rustix::io::Errno;
 pub use rustix::mount::MountFlags;
 pub use server::Server;

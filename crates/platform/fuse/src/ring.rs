@@ -4,11 +4,15 @@
 //! If the server dies, the requests that it has fetched but not answered are lost: the kernel cannot resend
 //! them.
 
+mod command;
 mod entry;
+mod pages;
 mod polled;
+mod pool;
 
 use std::io;
 use std::sync::mpsc::sync_channel;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use io_uring::{IoUring, squeue};
 use rustix::thread::{CpuSet, sched_setaffinity};
@@ -18,7 +22,9 @@ use crate::device::Device;
 use crate::session::Negotiated;
 pub use entry::Slot;
 use entry::{Entry, Reply, has_request};
+pub use pages::Pages;
 pub use polled::Ring;
+pub use pool::{Pool, PoolBuffer};
 
 /// Whether this process may use io_uring (see `kernel.io_uring_disabled`). Must be checked before INIT,
 /// because the kernel waits forever for queues that were negotiated.
@@ -51,6 +57,7 @@ fn processors(list: &str) -> Option<u16> {
 pub fn serve(
     device: &Device,
     queue: u16,
+    pool: Option<Pool>,
     negotiated: Negotiated,
     handler: &(impl Fn(Call) + Sync),
 ) -> io::Result<()> {
@@ -60,13 +67,13 @@ pub fn serve(
     let _ = sched_setaffinity(None, &processor);
 
     let (sender, replies) = sync_channel::<Reply>(1);
-    let mut entry: Entry = Entry::new(queue, negotiated, move |reply| drop(sender.send(reply)));
-    let mut ring: IoUring<squeue::Entry128> = IoUring::builder().build(2)?;
+    let pages: Arc<Mutex<Pages>> = Arc::new(Mutex::new(Pages::new(pool.is_some())?));
+    let zero_copy: Option<(Pool, Arc<Mutex<Pages>>)> = pool.map(|pool| (pool, Arc::clone(&pages)));
+    let mut entry: Entry = Entry::new(queue, negotiated, zero_copy, move |reply| drop(sender.send(reply)));
     let mut command: squeue::Entry128 = entry.register(device);
     loop {
         // SAFETY: an entry's memory is never freed.
-        unsafe { ring.submission().push(&command) }.map_err(io::Error::other)?;
-        if !has_request(wait(&mut ring)?)? {
+        if !has_request(unsafe { locked(&pages).fetch(&command) }?)? {
             return Ok(());
         }
         entry.take_call(negotiated).into_iter().for_each(handler);
@@ -74,8 +81,17 @@ pub fn serve(
     }
 }
 
+fn locked(pages: &Mutex<Pages>) -> MutexGuard<'_, Pages> {
+    pages.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
 /// Submits a command, and returns its result.
-fn wait(ring: &mut IoUring<squeue::Entry128>) -> io::Result<i32> {
+///
+/// # Safety
+/// The memory that the command refers to must stay valid while the kernel uses it.
+unsafe fn execute(ring: &mut IoUring<squeue::Entry128>, command: &squeue::Entry128) -> io::Result<i32> {
+    // SAFETY: the caller's.
+    unsafe { ring.submission().push(command) }.map_err(io::Error::other)?;
     loop {
         match ring.submit_and_wait(1) {
             Err(why) if why.kind() != io::ErrorKind::Interrupted => return Err(why),

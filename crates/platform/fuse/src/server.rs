@@ -128,7 +128,8 @@ impl Server {
         })
     }
 
-    /// Gives every request to `handler`, from several threads, until the file system is unmounted.
+    /// Gives every request to `handler`, from several threads, until the file system is unmounted. A FORGET must
+    /// not wait for another request.
     ///
     /// # Errors
     /// From the device, and from starting threads.
@@ -139,13 +140,29 @@ impl Server {
         let readers: &Readers = &Readers::new(processors.clamp(*READERS.start(), *READERS.end()));
         let failure: OnceLock<io::Error> = OnceLock::new();
         let queue_threads = (THREADS.end() / processors).clamp(*QUEUE_THREADS.start(), *QUEUE_THREADS.end());
+        // With larger pages, the kernel's buffers and reads would exceed `max_write_bytes`.
+        let has_pools: bool =
+            negotiated.flags.contains(InitFlags::IO_URING_BUFPOOL) && rustix::param::page_size() == 4096;
+        let add_pool = |queue: u16| match has_pools {
+            true => ring::Pool::add(
+                self.sessions[0].transport(),
+                queue,
+                queue_threads,
+                negotiated.max_write_bytes as usize,
+            ),
+            false => Ok(None),
+        };
+        let pools: Vec<Option<ring::Pool>> = (0..queues).map(add_pool).collect::<io::Result<_>>()?;
         thread::scope(|scope| {
             let (mut threads, failure) = (Vec::new(), &failure);
             for number in 0..usize::from(queues) * queue_threads {
                 let (queue, device) = ((number / queue_threads) as u16, self.sessions[0].transport().clone());
+                let pool: Option<ring::Pool> = pools[usize::from(queue)];
                 let thread = thread::Builder::new().name(format!("fuse/cpu{queue}"));
                 threads.push(
-                    thread.spawn_scoped(scope, move || ring::serve(&device, queue, negotiated, handler))?,
+                    thread.spawn_scoped(scope, move || {
+                        ring::serve(&device, queue, pool, negotiated, handler)
+                    })?,
                 );
             }
             for (number, session) in self.sessions.into_iter().enumerate() {
@@ -174,7 +191,15 @@ fn serve<'scope>(
     failure: &'scope OnceLock<io::Error>,
 ) {
     while readers.join() {
-        let received: io::Result<Received> = session.receive();
+        let received: io::Result<Received> = loop {
+            match session.receive() {
+                // Nothing limits the number of FORGETs, so they must not start threads.
+                Ok(Received::Message(message)) if message.is_forget() => {
+                    call(&session, message).into_iter().for_each(handler)
+                }
+                other => break other,
+            }
+        };
         let needs_thread: bool = readers.leave();
         match received {
             Ok(Received::Message(message)) => {

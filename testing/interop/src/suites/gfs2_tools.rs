@@ -94,6 +94,12 @@ const SCENARIOS: &[Scenario<TempDir>] = &[
         run: |scratch| script(scratch, include_str!("gfs2_tools/io_uring.sh")),
     },
     Scenario {
+        name: "zero-copy",
+        quick: true,
+        needs: &[Need::All(RINGS), Need::Linux(7, 3), Need::Program("python3")],
+        run: |scratch| script(scratch, include_str!("gfs2_tools/zero_copy.sh")),
+    },
+    Scenario {
         name: "the-namespace-ends",
         quick: true,
         needs: MOUNTS,

@@ -1,6 +1,7 @@
 //! The operations that access or free file data. They lock the inode, because they take several steps.
 
 use std::ops::Range;
+use std::os::fd::BorrowedFd;
 
 use gfs2_format::dinode::Flags;
 use rustix::io::Errno;
@@ -17,6 +18,10 @@ use crate::inode::io_lock::WHOLE_FILE;
 /// Maximum number of pointer blocks that one transaction processes when freeing a file. Halved until it fits
 /// the journal.
 const FREE_STEPS_MAX: u32 = 64;
+
+/// Takes a descriptor, an offset in it, and a range of the read's buffer. Returns whether it has read that part
+/// itself, in which case the buffer does not get it.
+type Bypass<'a> = dyn FnMut(BorrowedFd<'_>, u64, Range<usize>) -> bool + 'a;
 
 impl FileSystem {
     /// Sets the chattr(1) flags selected by `mask` to their values in `wanted`.
@@ -48,11 +53,31 @@ impl FileSystem {
     /// # Errors
     /// EISDIR, EIO.
     pub fn read(&self, ino: u64, offset: u64, into: &mut [u8]) -> Result<usize, Error> {
-        let _guard = self.lock_inode(ino, self.blocks_of(offset, into.len()), LockMode::Shared)?;
-        self.read_locked(ino, offset, into)
+        self.read_bypassing(ino, offset, into, &mut |_, _, _| false)
     }
 
-    pub(crate) fn read_locked(&self, ino: u64, offset: u64, into: &mut [u8]) -> Result<usize, Error> {
+    /// Like `read`, but first offers each part that lies on the disk to `bypass`.
+    ///
+    /// # Errors
+    /// EISDIR, EIO.
+    pub fn read_bypassing(
+        &self,
+        ino: u64,
+        offset: u64,
+        into: &mut [u8],
+        bypass: &mut Bypass<'_>,
+    ) -> Result<usize, Error> {
+        let _guard = self.lock_inode(ino, self.blocks_of(offset, into.len()), LockMode::Shared)?;
+        self.read_locked(ino, offset, into, bypass)
+    }
+
+    pub(crate) fn read_locked(
+        &self,
+        ino: u64,
+        offset: u64,
+        into: &mut [u8],
+        bypass: &mut Bypass<'_>,
+    ) -> Result<usize, Error> {
         let mut rest = into;
         let mut done = 0;
         for segment in self.run(|tx| tx.plan_read(ino, offset, rest.len()))? {
@@ -63,7 +88,12 @@ impl FileSystem {
             let (here, more) = std::mem::take(&mut rest).split_at_mut(len);
             match segment {
                 ReadSegment::Bytes(bytes) => here.copy_from_slice(&bytes),
-                ReadSegment::Disk { offset, .. } => self.device.read_at(here, offset)?,
+                ReadSegment::Disk { offset, .. } => {
+                    let disk: Option<BorrowedFd<'_>> = self.device.descriptor_for(offset, len);
+                    if !disk.is_some_and(|disk| bypass(disk, offset, done..done + len)) {
+                        self.device.read_at(here, offset)?;
+                    }
+                }
                 ReadSegment::Zeroes(_) => here.fill(0),
             }
             (rest, done) = (more, done + len);

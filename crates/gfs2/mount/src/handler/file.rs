@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use fuse::abi::{
-    FOPEN_DIRECT_IO, FOPEN_KEEP_CACHE, FOPEN_PARALLEL_DIRECT_WRITES, FallocateIn, LseekIn, OpenOut, WriteIn,
+    FOPEN_DIRECT_IO, FOPEN_IO_URING_ZERO_COPY, FOPEN_KEEP_CACHE, FOPEN_PARALLEL_DIRECT_WRITES, FallocateIn,
+    LseekIn, OpenOut, WriteIn,
 };
 use fuse::{Answer, Call, Errno, MountFlags, Operation};
-use gfs2_fs::{Error, Flags, HandoverKey, HandoverStore, ReplyGuard, Seek, for_request};
+use gfs2_fs::{Attributes, Error, Flags, HandoverKey, HandoverStore, ReplyGuard, Seek, for_request};
 
 use super::{Handler, Outcome, errno_of};
 use crate::handover_table::HandoverTable;
@@ -21,6 +22,9 @@ const FALLOC_PUNCH_HOLE: u32 = 2;
 /// The `whence` values of lseek(2) that the kernel passes on.
 const SEEK_DATA: u32 = 3;
 const SEEK_HOLE: u32 = 4;
+
+/// A smaller file is mostly read from memory, from where lent pages are slower to fill.
+const ZERO_COPY_BYTES_MIN: u64 = 1 << 20;
 
 impl Handler {
     /// Handles OPEN. Enforces the immutable and append-only flags, which the kernel does not know about.
@@ -39,7 +43,25 @@ impl Handler {
                 return Err(Errno::PERM);
             }
         }
-        Ok(Answer::Opened(self.open_reply(ino, flags)?))
+        let mut opened: OpenOut = self.open_reply(ino, flags)?;
+        let is_large =
+            |inode: Attributes| inode.size >= ZERO_COPY_BYTES_MIN && !inode.flags.contains(Flags::JDATA);
+        if self.wants_zero_copy && !writes && self.fs.attributes(ino).is_ok_and(is_large) {
+            opened.open_flags |= FOPEN_IO_URING_ZERO_COPY;
+        }
+        Ok(Answer::Opened(opened))
+    }
+
+    /// Answers a READ. A part that cannot go straight into the request's pages is read the usual way, which also
+    /// reports a disk's error.
+    pub(super) fn read(&self, call: Call, ino: u64, offset: u64, size: u32) {
+        call.answer_read_into_pages(size, |into, mut pages| {
+            let read: Result<usize, Error> =
+                self.fs.read_bypassing(ino, offset, into, &mut |disk, at, part| {
+                    pages.as_mut().is_some_and(|pages| pages.read(disk, at, part).is_ok())
+                });
+            read.map_err(errno_of)
+        });
     }
 
     /// Chooses the file handle and caching mode for an open file. `flags` are those of open(2).

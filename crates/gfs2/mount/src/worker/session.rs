@@ -43,6 +43,10 @@ pub(super) fn mount(
     }
     if request.over_io_uring {
         options.flags = options.flags.or(InitFlags::OVER_IO_URING);
+        // Zero copy needs a descriptor of the disk, and DRBD is reached through a socket.
+        if std::env::var_os(crate::start::DRBD_SOCKET_VARIABLE).is_none() {
+            options.flags = options.flags.or(InitFlags::IO_URING_BUFPOOL);
+        }
     }
     let started = Server::start(device, &options).map_err(system("cannot mount")).and_then(|server| {
         let has_io_uring = server.negotiated().flags.contains(InitFlags::OVER_IO_URING);

@@ -2,16 +2,16 @@
 
 use std::fmt;
 use std::io::{self, IoSlice};
-use std::os::fd::{AsFd, AsRawFd};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use block::Buffer;
-use io_uring::types::Fd;
-use io_uring::{opcode, squeue};
+use io_uring::squeue;
 use rustix::io::Errno;
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout};
 
-use crate::abi::{InHeader, OutHeader};
+use super::command::Command;
+use super::{Pages, Pool, locked};
+use crate::abi::{InHeader, OutHeader, opcode};
 use crate::call::{Call, ReplyChannel};
 use crate::device::Device;
 use crate::session::{Message, Negotiated};
@@ -23,7 +23,7 @@ struct EntryInOut {
     flags: u64,
     commit_id: u64,
     payload_bytes: u32,
-    padding: u32,
+    pool_offset: u32,
     reserved: u64,
 }
 
@@ -38,25 +38,15 @@ struct Headers {
     entry: EntryInOut,
 }
 
-/// The command data of a submission queue entry (`struct fuse_uring_cmd_req`).
-#[derive(Clone, Copy, Debug, Immutable, IntoBytes)]
-#[repr(C)]
-struct Command {
-    flags: u64,
-    commit_id: u64,
-    queue: u16,
-    padding: [u8; 6],
-}
-
-/// The io_uring command that registers a queue entry with FUSE (from `enum fuse_uring_cmd`).
-const REGISTER: u32 = 1;
-const COMMIT_AND_FETCH: u32 = 2;
-
-/// Offset of `len` in `io_uring_sqe`. For REGISTER it is the number of iovecs at `addr`.
-const SQE_LEN_AT: usize = 24;
+/// `FUSE_URING_ENT_ZERO_COPY`, in the flags of [`EntryInOut`].
+const LENDS_PAGES: u64 = 1;
 
 /// Passes the reply to a FUSE request back to the thread that fetched the request through io_uring.
-pub struct Slot(Box<dyn Fn(Reply) + Send + Sync>);
+pub struct Slot {
+    deliver: Box<dyn Fn(Reply) + Send + Sync>,
+    /// Set on a zero-copy queue.
+    pages: Option<Arc<Mutex<Pages>>>,
+}
 
 impl fmt::Debug for Slot {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -67,28 +57,33 @@ impl fmt::Debug for Slot {
 /// A reply whose body is in the buffer that held the request.
 #[derive(Debug)]
 pub(super) struct Reply {
-    payload: Buffer,
+    message: Message,
     body_bytes: usize,
     /// A negated errno, or 0.
     error: i32,
 }
 
 impl Slot {
-    /// Replies to a FUSE request with data that is already in `payload`, the request's own buffer. `outcome`
-    /// is the number of bytes to send from its start, or an error.
-    pub fn reply_in_place(&self, payload: Buffer, outcome: Result<usize, Errno>) {
+    /// The pages that the READ `message` has lent. Every other READ of a zero-copy queue has a buffer of the pool.
+    pub fn pages(&self, message: &Message) -> Option<MutexGuard<'_, Pages>> {
+        self.pages.as_deref().filter(|_| !message.is_pooled()).map(locked)
+    }
+
+    /// Replies with data that is already in the payload of the request's own `message`. `outcome` is the number of
+    /// bytes to send from its start, or an error.
+    pub fn reply_in_place(&self, mut message: Message, outcome: Result<usize, Errno>) {
         let (body_bytes, error) = match outcome {
-            Ok(len) if len <= payload.capacity() => (len, 0),
+            Ok(len) if len == message.payload_mut(len).len() => (len, 0),
             Ok(_) => (0, -Errno::MSGSIZE.raw_os_error()),
             Err(error) => (0, -error.raw_os_error()),
         };
-        self.0(Reply { payload, body_bytes, error });
+        (self.deliver)(Reply { message, body_bytes, error });
     }
 
-    /// Copies a reply body into the request's buffer `payload` and replies with it.
-    pub fn reply_with_copy(&self, mut payload: Buffer, outcome: Result<&[IoSlice<'_>], Errno>) {
+    /// Copies a reply body into the request's buffer and replies with it.
+    pub fn reply_with_copy(&self, mut message: Message, outcome: Result<&[IoSlice<'_>], Errno>) {
         let copied = outcome.and_then(|parts| {
-            let mut rest = payload.with_headroom_mut(0);
+            let mut rest = message.payload_mut(usize::MAX);
             let mut copied = 0;
             for part in parts {
                 let (here, after) = rest.split_at_mut_checked(part.len()).ok_or(Errno::MSGSIZE)?;
@@ -97,7 +92,7 @@ impl Slot {
             }
             Ok(copied)
         });
-        self.reply_in_place(payload, copied);
+        self.reply_in_place(message, copied);
     }
 }
 
@@ -108,7 +103,8 @@ pub(super) struct Entry {
     parts: &'static [libc::iovec; 2],
     /// Absent while a [`Call`] has it.
     payload: Option<Buffer>,
-    command: Command,
+    queue: u16,
+    pool: Option<Pool>,
     unique: u64,
     slot: Arc<Slot>,
 }
@@ -124,43 +120,54 @@ impl Drop for Entry {
 
 impl Entry {
     /// `deliver` must pass each reply on to [`Self::commit`].
-    pub fn new(queue: u16, negotiated: Negotiated, deliver: impl Fn(Reply) + Send + Sync + 'static) -> Self {
+    pub fn new(
+        queue: u16,
+        negotiated: Negotiated,
+        zero_copy: Option<(Pool, Arc<Mutex<Pages>>)>,
+        deliver: impl Fn(Reply) + Send + Sync + 'static,
+    ) -> Self {
         let mut payload: Buffer = Buffer::new(negotiated.max_write_bytes as usize);
         // Most entries never carry a large request.
         // SAFETY: the range lies within the buffer, whose contents are unspecified.
         unsafe { libc::madvise(payload.as_mut_ptr().cast(), payload.len() & !0xffff, libc::MADV_DONTNEED) };
         let headers: *mut Headers = Box::into_raw(Box::new(Headers::new_zeroed()));
+        let (pool, pages): (Option<Pool>, Option<Arc<Mutex<Pages>>>) = zero_copy.unzip();
         let parts: &[libc::iovec; 2] = Box::leak(Box::new([
             libc::iovec { iov_base: headers.cast(), iov_len: size_of::<Headers>() },
-            libc::iovec { iov_base: payload.as_mut_ptr().cast(), iov_len: payload.len() },
+            match pool {
+                Some(_) => libc::iovec { iov_base: std::ptr::null_mut(), iov_len: 0 },
+                None => libc::iovec { iov_base: payload.as_mut_ptr().cast(), iov_len: payload.len() },
+            },
         ]));
-        let command: Command = Command { flags: 0, commit_id: 0, queue, padding: [0; 6] };
         Self {
             headers,
             parts,
             payload: Some(payload),
-            command,
+            queue,
+            pool,
             unique: 0,
-            slot: Arc::new(Slot(Box::new(deliver))),
+            slot: Arc::new(Slot { deliver: Box::new(deliver), pages }),
         }
     }
 
     pub const fn queue(&self) -> u16 {
-        self.command.queue
+        self.queue
     }
 
     /// The command that fetches the first request.
     pub fn register(&self, device: &Device) -> squeue::Entry128 {
-        sqe(device, REGISTER, &self.command, Some(self.parts))
+        Command::new(self.queue).register(device, self.parts)
     }
 
     /// Takes the request of a completed command. A malformed one is answered here.
     pub fn take_call(&mut self, negotiated: Negotiated) -> Option<Call> {
         // SAFETY: the kernel has filled it, and does not touch it before the next command.
         let taken: Headers = unsafe { self.headers.read() };
-        let message: Message = message(&taken, self.payload.take()?, negotiated);
-        (self.command.commit_id, self.unique) =
-            (taken.entry.commit_id, message.unique().map_or(0, |unique| unique.0));
+        let mut message: Message = message(&taken, self.payload.take()?, negotiated);
+        if let Some(pool) = self.pool {
+            attach_pool(&mut message, &taken, pool);
+        }
+        self.unique = message.unique().map_or(0, |unique| unique.0);
         Call::new(message, ReplyChannel::Ring(Arc::clone(&self.slot)))
             .inspect_err(|why| tracing::error!(%why, "malformed FUSE request from the kernel"))
             .ok()
@@ -170,20 +177,33 @@ impl Entry {
     pub fn commit(
         &mut self,
         device: &Device,
-        Reply { payload, body_bytes, error }: Reply,
+        Reply { mut message, mut body_bytes, mut error }: Reply,
     ) -> squeue::Entry128 {
+        // SAFETY: the kernel waits for the command.
+        let headers: &mut Headers = unsafe { &mut *self.headers };
+        if let Some((pool, pages)) =
+            self.pool.zip(self.slot.pages.as_deref()).filter(|_| !message.is_pooled())
+        {
+            let body: &[u8] = message.payload_mut(body_bytes);
+            if headers.entry.flags & LENDS_PAGES == 0 {
+                // SAFETY: a request whose reply has a body has a buffer.
+                copy_prefix(body, &mut unsafe { pool.buffer(headers.entry.pool_offset, body_bytes) });
+            } else if let Err(why) = locked(pages).complete(body) {
+                tracing::error!(%why, "cannot send a FUSE reply to the kernel");
+                (body_bytes, error) = (0, -Errno::IO.raw_os_error());
+            }
+        }
+        let payload: Buffer = message.into_payload();
         assert!(
-            std::ptr::addr_eq(payload.as_ptr(), self.parts[1].iov_base),
+            self.pool.is_some() || std::ptr::addr_eq(payload.as_ptr(), self.parts[1].iov_base),
             "the kernel reads the answer where it wrote the request"
         );
         self.payload = Some(payload);
         let head: OutHeader =
             OutHeader { len: (size_of::<OutHeader>() + body_bytes) as u32, error, unique: self.unique };
-        // SAFETY: the kernel waits for the command.
-        let headers: &mut Headers = unsafe { &mut *self.headers };
         headers.in_out[..size_of::<OutHeader>()].copy_from_slice(head.as_bytes());
         headers.entry.payload_bytes = body_bytes as u32;
-        sqe(device, COMMIT_AND_FETCH, &self.command, None)
+        Command::new(self.queue).commit_and_fetch(device, headers.entry.commit_id)
     }
 }
 
@@ -196,20 +216,24 @@ pub(super) fn has_request(result: i32) -> io::Result<bool> {
     }
 }
 
-fn sqe(device: &Device, code: u32, command: &Command, parts: Option<&[libc::iovec; 2]>) -> squeue::Entry128 {
-    let mut bytes = [0; 80];
-    bytes[..size_of::<Command>()].copy_from_slice(command.as_bytes());
-    let address = parts.map(|parts| parts.as_ptr() as u64);
-    let device = Fd(device.as_fd().as_raw_fd());
-    let mut entry = opcode::UringCmd80::new(device, code).cmd(bytes).addr(address).build();
-    if let Some(parts) = parts {
-        // SAFETY: an Entry128 is an `io_uring_sqe` of 128 bytes, and this is a field of it.
-        unsafe {
-            let len = (&raw mut entry).cast::<u8>().add(SQE_LEN_AT).cast::<u32>();
-            len.write(parts.len() as u32);
-        }
+/// Leaves file data in the pool, and copies any other payload, which is short, behind its headers.
+fn attach_pool(message: &mut Message, taken: &Headers, pool: Pool) {
+    let EntryInOut { flags, pool_offset, payload_bytes, .. } = taken.entry;
+    let code: u32 = InHeader::read_from_prefix(&taken.in_out).map_or(0, |(header, _)| header.opcode);
+    // SAFETY: a request has a buffer if it has a payload, or is a READ that lends no pages.
+    let buffer = |len: usize| unsafe { pool.buffer(pool_offset, len) };
+    match (code, flags & LENDS_PAGES != 0) {
+        (opcode::READ, true) => {}
+        // A WRITE that lends its pages fails, because its data is missing.
+        (_, true) => message.set_pool_buffer(buffer(0)),
+        (opcode::READ | opcode::WRITE, false) => message.set_pool_buffer(buffer(usize::MAX)),
+        (_, false) => copy_prefix(&buffer(payload_bytes as usize), message.payload_mut(usize::MAX)),
     }
-    entry
+}
+
+fn copy_prefix(from: &[u8], to: &mut [u8]) {
+    let len: usize = from.len().min(to.len());
+    to[..len].copy_from_slice(&from[..len]);
 }
 
 /// Reassembles a FUSE request that arrived through io_uring in the layout of /dev/fuse: header, argument
@@ -230,7 +254,7 @@ fn message(taken: &Headers, mut payload: Buffer, negotiated: Negotiated) -> Mess
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::abi::{InitFlags, opcode};
+    use crate::abi::InitFlags;
     use crate::request::Operation;
 
     #[test]

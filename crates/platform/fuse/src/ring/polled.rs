@@ -72,7 +72,7 @@ impl Ring {
         }
         while let Some(queue) = self.idle.iter().position(|count| *count == 0) {
             let (number, sender): (usize, Sender<(usize, Reply)>) = (self.entries.len(), self.sender.clone());
-            self.entries.push(Entry::new(queue as u16, self.negotiated, move |reply| {
+            self.entries.push(Entry::new(queue as u16, self.negotiated, None, move |reply| {
                 drop(sender.send((number, reply)))
             }));
             self.push(number, self.entries[number].register(&self.device))?;

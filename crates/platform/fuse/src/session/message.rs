@@ -2,8 +2,9 @@
 
 use block::Buffer;
 
-use crate::abi::InitFlags;
-use crate::request::{Malformed, Request, Unique, header};
+use crate::abi::{InitFlags, opcode};
+use crate::request::{Malformed, Operation, Request, Unique, header};
+use crate::ring::PoolBuffer;
 
 /// The undecoded bytes of one request, in a buffer that keeps a WRITE's payload page-aligned.
 #[derive(Debug)]
@@ -16,11 +17,21 @@ pub struct Message {
     len: usize,
     /// The features negotiated in FUSE's INIT. They determine the layout of some request structures.
     flags: InitFlags,
+    /// On a zero-copy queue, the data of a READ or WRITE is here instead of in `buffer`.
+    pooled: Option<PoolBuffer>,
 }
 
 impl Message {
     pub(crate) fn new(buffer: Buffer, headroom: usize, len: usize, flags: InitFlags) -> Self {
-        Self { buffer, headroom, len, flags }
+        Self { buffer, headroom, len, flags, pooled: None }
+    }
+
+    pub(crate) fn set_pool_buffer(&mut self, buffer: PoolBuffer) {
+        self.pooled = Some(buffer);
+    }
+
+    pub(crate) fn is_pooled(&self) -> bool {
+        self.pooled.is_some()
     }
 
     fn bytes(&self) -> &[u8] {
@@ -32,7 +43,13 @@ impl Message {
     /// # Errors
     /// If it is malformed. Its [`unique`](Self::unique) can still be answered with EIO.
     pub fn request(&self) -> Result<Request<'_>, Malformed> {
-        Request::parse(self.bytes(), self.flags)
+        let mut request: Request<'_> = Request::parse(self.bytes(), self.flags)?;
+        if let (Operation::Write(write, data), Some(pooled)) = (&mut request.operation, &self.pooled) {
+            let missing: Malformed =
+                Malformed::Length { opcode: request.opcode, len: write.size, have: pooled.len() };
+            *data = pooled.get(..data.len()).ok_or(missing)?;
+        }
+        Ok(request)
     }
 
     /// The request's id, or `None` if even the header is incomplete.
@@ -40,9 +57,18 @@ impl Message {
         header(self.bytes()).map(|header| Unique(header.unique))
     }
 
+    pub(crate) fn is_forget(&self) -> bool {
+        header(self.bytes())
+            .is_some_and(|header| matches!(header.opcode, opcode::FORGET | opcode::BATCH_FORGET))
+    }
+
     /// Up to `len` page-aligned bytes of the buffer, for building a reply in place. Overwrites the request's
     /// payload.
     pub(crate) fn payload_mut(&mut self, len: usize) -> &mut [u8] {
+        if let Some(pooled) = &mut self.pooled {
+            let len: usize = len.min(pooled.len());
+            return &mut pooled[..len];
+        }
         self.buffer.set_len(len.min(self.buffer.capacity()));
         &mut self.buffer
     }

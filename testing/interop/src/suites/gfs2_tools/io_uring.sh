@@ -1,6 +1,7 @@
 # $1: lockstep, $2: a device, $3: a directory. Requests come through io_uring, where the kernel allows it.
 allowed=/sys/module/fuse/parameters/enable_uring
-before=$(cat $allowed); trap 'echo $before > $allowed; ! mountpoint -q "$3" || umount "$3"' EXIT
+exec 9< $allowed; flock 9
+before=$(cat $allowed); trap 'echo $before > $allowed; flock -u 9; ! mountpoint -q "$3" || umount "$3"' EXIT
 echo N > $allowed
 if "$1" mount.gfs2 "$2" "$3" -o io_uring 2> "$3/../said"; then exit 1; fi
 grep -q 'FUSE over io_uring is unsupported or disabled' "$3/../said"

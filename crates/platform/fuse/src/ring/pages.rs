@@ -1,0 +1,100 @@
+//! Fills the pages that a READ lends to the server. The kernel registers them as buffer 0 of the ring that fetched
+//! the request, and only io_uring operations can reach them.
+
+use std::fs::File;
+use std::io;
+use std::ops::Range;
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
+use std::os::unix::fs::FileExt;
+
+use io_uring::types::Fd;
+use io_uring::{IoUring, opcode, squeue};
+use rustix::fs::{MemfdFlags, memfd_create};
+
+use super::execute;
+
+/// The ring of one queue entry, with the pages of its current READ.
+pub struct Pages {
+    ring: IoUring<squeue::Entry128>,
+    /// The parts of the reply that are in the pages already.
+    filled: Vec<Range<usize>>,
+}
+
+impl Pages {
+    pub(super) fn new(is_zero_copy: bool) -> io::Result<Self> {
+        let ring: IoUring<squeue::Entry128> = IoUring::builder().build(2)?;
+        if is_zero_copy {
+            ring.submitter().register_buffers_sparse(1)?;
+        }
+        Ok(Self { ring, filled: Vec::new() })
+    }
+
+    /// Runs the command that fetches the next request, and returns its result.
+    ///
+    /// # Safety
+    /// As for [`execute`].
+    pub(super) unsafe fn fetch(&mut self, command: &squeue::Entry128) -> io::Result<i32> {
+        self.filled.clear();
+        // SAFETY: the caller's.
+        unsafe { execute(&mut self.ring, command) }
+    }
+
+    /// Reads the bytes `part` of the reply from `file` at `offset`.
+    ///
+    /// # Errors
+    /// From the read: EINVAL if `file` has `O_DIRECT` and the application's buffer is not aligned. That part must
+    /// then be supplied in memory.
+    pub fn read(&mut self, file: BorrowedFd<'_>, offset: u64, part: Range<usize>) -> io::Result<()> {
+        // The address is an offset within the lent pages.
+        let at: *mut u8 = std::ptr::without_provenance_mut(part.start);
+        let read: opcode::ReadFixed = opcode::ReadFixed::new(Fd(file.as_raw_fd()), at, part.len() as u32, 0);
+        // SAFETY: the read does not touch this process's memory.
+        match unsafe { execute(&mut self.ring, &read.offset(offset).build().into()) }? {
+            error @ ..0 => Err(io::Error::from_raw_os_error(-error)),
+            bytes if bytes as usize != part.len() => Err(io::ErrorKind::UnexpectedEof.into()),
+            _ => {
+                self.filled.push(part);
+                Ok(())
+            }
+        }
+    }
+
+    /// Copies all parts of `reply` that [`Self::read`] has not filled. The pages would otherwise expose old memory.
+    pub(super) fn complete(&mut self, reply: &[u8]) -> io::Result<()> {
+        let gaps: Vec<Range<usize>> = gaps(&mut self.filled, reply.len());
+        if gaps.is_empty() {
+            return Ok(());
+        }
+        let bounce: File = memfd_create("fuse-read", MemfdFlags::CLOEXEC)?.into();
+        gaps.into_iter().try_for_each(|gap| {
+            bounce.write_all_at(&reply[gap.clone()], 0)?;
+            self.read(bounce.as_fd(), 0, gap)
+        })
+    }
+}
+
+fn gaps(filled: &mut [Range<usize>], len: usize) -> Vec<Range<usize>> {
+    filled.sort_by_key(|part| part.start);
+    let (mut gaps, mut done): (Vec<Range<usize>>, usize) = (Vec::new(), 0);
+    for part in filled.iter().chain([&(len..len)]) {
+        gaps.extend(Some(done..part.start.min(len)).filter(|gap| !gap.is_empty()));
+        done = done.max(part.end);
+    }
+    gaps
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: proptest::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+        #[test]
+        fn exactly_the_unfilled_bytes_are_copied(parts in prop::collection::vec((0..30_usize, 0..9_usize), 0..5), len in 0..30_usize) {
+            let mut filled: Vec<_> = parts.into_iter().map(|(start, len)| start..start + len).collect();
+            let unfilled: Vec<_> = (0..len).filter(|at| !filled.iter().any(|part| part.contains(at))).collect();
+            prop_assert_eq!(Vec::from_iter(super::gaps(&mut filled, len).into_iter().flatten()), unfilled);
+        }
+    }
+}
