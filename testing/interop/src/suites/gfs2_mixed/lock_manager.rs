@@ -158,7 +158,11 @@ pub fn tls_beside_a_kernel(cluster: &mut Cluster) -> anyhow::Result<()> {
     cluster.format_and_mount()?;
     let archive: String =
         first.run("lockstep tls create /run/made node >&2; tar czC /run/made node | base64 -w0")?;
-    let append: &str = "for i in $(seq 50); do echo $i >>$top/log; sleep 0.1; done";
+    // The kernel's `O_APPEND` is not atomic between nodes. Ours is, so our nodes append at the same time.
+    let append = |is_kernel: bool| {
+        let mode: &str = if is_kernel { "-x" } else { "-s" };
+        format!("for i in $(seq 50); do flock {mode} $top/lock -c \"echo $i >>$top/log\"; sleep 0.1; done")
+    };
     cluster.on_all(|node| {
         if !node.is_kernel() {
             node.run(&format!(
@@ -166,7 +170,7 @@ pub fn tls_beside_a_kernel(cluster: &mut Cluster) -> anyhow::Result<()> {
                 archive.trim()
             ))?;
         }
-        node.run(append)
+        node.run(&append(node.is_kernel()))
     })?;
     first.run(&format!(
         "until lockstep tls status | grep ': TLS to {}'; do sleep 1; done",
@@ -175,7 +179,7 @@ pub fn tls_beside_a_kernel(cluster: &mut Cluster) -> anyhow::Result<()> {
     first.refused("lockstep tls require", "no TLS to")?;
     cluster.unmount_all()?;
     cluster.mount_all(OPTIONS)?;
-    cluster.on_all(|node| node.run(append))?;
+    cluster.on_all(|node| node.run(&append(node.is_kernel())))?;
     cluster.on_all(|node| node.expect("wc -l <$top/log", "300"))?;
     ours.iter().try_for_each(|node| node.run("rm -r /etc/lockstep/tls").map(drop))
 }
