@@ -26,7 +26,7 @@ fn a_shared_file_system_survives_upgrade_and_reboots() {
     bravo.start_writers("shared");
 
     let expected =
-        ["\nupgraded: DRBD", "not upgraded: GFS2 on /dev/drbd0", "not upgraded: cluster daemon", "to do:"];
+        ["\nupgraded: DRBD", "\nupgraded: GFS2 on /dev/drbd0", "not upgraded: cluster daemon", "to do:"];
     alpha.expect(INSTALL, 0, &expected);
     alpha.writers_progress("shared");
     // The old cluster daemon still runs its agents, although its file is gone.
