@@ -96,6 +96,8 @@ pub struct Lockspace {
     directory_requests: BTreeSet<u32>,
     /// The resources that the latest scan found unused, and that no request has been for since.
     idle: BTreeSet<Vec<u8>>,
+    /// The lowest number of resources since the latest scan.
+    retained_rsbs: usize,
     /// The members that are known to divide the directory as this node does.
     unweighted: Vec<NodeId>,
 }
@@ -165,6 +167,7 @@ impl Lockspace {
             has_kernel_peers: false,
             directory_requests: BTreeSet::new(),
             idle: BTreeSet::new(),
+            retained_rsbs: 0,
             unweighted: Vec::new(),
         }
     }

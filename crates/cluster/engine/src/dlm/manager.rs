@@ -353,8 +353,10 @@ impl Manager {
         self.lockspaces.is_empty() && self.midcomms.is_empty()
     }
 
-    /// Repeats unanswered recovery requests and unacknowledged packets. Call it periodically.
+    /// Repeats unanswered recovery requests and unacknowledged packets, and limits the unused resources. Call it
+    /// periodically.
     pub fn retry(&mut self, out: &mut Vec<Output>) {
+        self.for_each_lockspace(|lockspace, effects| lockspace.drop_surplus_resources(effects), out);
         self.for_each_lockspace(|lockspace, effects| lockspace.retry_recovery(effects), out);
         for (node, session) in &mut self.midcomms {
             if session.poll_retransmit() {

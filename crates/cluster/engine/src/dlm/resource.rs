@@ -169,6 +169,8 @@ impl LockQueues {
         let mut lock = Lock::new(id, mode, flags, wants_bast);
         if self.try_modes(&mut lock, Attempt::Immediate) {
             self.grant(&mut lock);
+            // Most resources only ever have one lock, and `push` would allocate four.
+            self.granted.reserve_exact(usize::from(self.granted.is_empty()));
             self.granted.push(lock);
             return LockResult::Granted;
         }

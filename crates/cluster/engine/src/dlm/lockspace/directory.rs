@@ -8,6 +8,9 @@ use cluster_format::dlm::{LockState, Message, MessageKind, directory_node, name_
 use super::{Effect, Lockspace, Master, Rsb};
 use crate::dlm::resource::LockQueues;
 
+/// Fewer new resources than this wait for the periodic scan.
+const SURPLUS_MIN: usize = 8192;
+
 impl Lockspace {
     /// Records `master` as the master of `names` in the directory, except for resources that this node
     /// masters.
@@ -49,6 +52,17 @@ impl Lockspace {
                 _ => true,
             }
         });
+        self.retained_rsbs = self.rsbs.len();
+    }
+
+    /// Scans early if the resources have grown by half, so that memory follows the number of locks and not their
+    /// turnover. Kernel peers need the full time between two scans.
+    pub fn drop_surplus_resources(&mut self, out: &mut Vec<Effect>) {
+        self.retained_rsbs = self.retained_rsbs.min(self.rsbs.len());
+        let surplus: usize = self.rsbs.len() - self.retained_rsbs;
+        if !self.has_kernel_peers && surplus >= SURPLUS_MIN.max(self.retained_rsbs / 2) {
+            self.drop_unused_resources(out);
+        }
     }
 
     /// As the directory node, forgets a resource that its master has dropped. But if this node's own request has
@@ -160,5 +174,26 @@ impl Lockspace {
         }
         self.rsbs.remove(&name);
         retries.into_iter().for_each(|number| self.send_to_master(number, out));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cluster_api::dlm::{Flags, LVB_BYTES, Mode};
+
+    use super::*;
+
+    #[test]
+    fn a_burst_of_short_lived_locks_leaves_few_resources() {
+        let (mut lockspace, out) = (Lockspace::new(1, vec![1]), &mut Vec::new());
+        let held = lockspace.request(b"held", Mode::Ex, Flags::default(), false, 0, out).unwrap();
+        for name in 0..3 * SURPLUS_MIN {
+            let lock =
+                lockspace.request(&name.to_be_bytes(), Mode::Ex, Flags::default(), false, 0, out).unwrap();
+            lockspace.unlock(lock, Flags::default(), [0; LVB_BYTES], 0, out).unwrap();
+            lockspace.drop_surplus_resources(out);
+            assert!(lockspace.rsbs.len() <= SURPLUS_MIN);
+        }
+        assert_eq!(lockspace.lock(held).unwrap().granted, Some(Mode::Ex));
     }
 }
