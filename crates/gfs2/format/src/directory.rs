@@ -138,6 +138,8 @@ struct Entries<'a> {
 }
 
 impl<'a> Entries<'a> {
+    // A lookup reads up to 80 entries, and a call would return each through memory.
+    #[inline(always)]
     fn read(&self) -> Result<Entry<'a>, Malformed> {
         const PLACE: &str = "gfs2_dirent";
         let rest = &self.area[self.at..];
@@ -145,19 +147,22 @@ impl<'a> Entries<'a> {
             .map_err(|_| Malformed::new(PLACE, "room", rest.len(), DIRENT_BYTES))?;
         let (record, name) = (dirent.record_bytes.get() as usize, dirent.name_bytes.get() as usize);
         let is_valid = record >= DIRENT_BYTES && record.is_multiple_of(8) && record <= rest.len();
-        ensure(
-            is_valid,
-            PLACE,
-            "de_rec_len",
-            record,
-            format_args!("{DIRENT_BYTES} to {}, a multiple of 8", rest.len()),
-        )?;
+        if !is_valid {
+            let expected: String = format!("{DIRENT_BYTES} to {}, a multiple of 8", rest.len());
+            return Err(Malformed::new(PLACE, "de_rec_len", record, expected));
+        }
         if dirent.inum.addr == 0 || dirent.inum.formal_ino == 0 {
             ensure(self.at == 0, PLACE, "de_inum", 0, "an inode in all but the first entry")?;
             return Ok(Entry { offset: self.at, dirent, name: &[] });
         }
-        let fits = (1..=NAME_BYTES_MAX.min(record - DIRENT_BYTES)).contains(&name);
-        ensure(fits, PLACE, "de_name_len", name, format_args!("1 to {}", record - DIRENT_BYTES))?;
+        if !(1..=NAME_BYTES_MAX.min(record - DIRENT_BYTES)).contains(&name) {
+            return Err(Malformed::new(
+                PLACE,
+                "de_name_len",
+                name,
+                format!("1 to {}", record - DIRENT_BYTES),
+            ));
+        }
         Ok(Entry { offset: self.at, dirent, name: &after[..name] })
     }
 }
@@ -165,6 +170,7 @@ impl<'a> Entries<'a> {
 impl<'a> Iterator for Entries<'a> {
     type Item = Result<Entry<'a>, Malformed>;
 
+    #[inline(always)]
     fn next(&mut self) -> Option<Self::Item> {
         if self.at >= self.area.len() {
             return None;

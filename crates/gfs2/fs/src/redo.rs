@@ -377,12 +377,19 @@ fn next_difference(before: Option<&[u8]>, after: &[u8], from: usize) -> Option<s
     };
     // Most of a block is unchanged, and whole lines are compared with vector instructions.
     const LINE: usize = 128;
+    // `==` would call memcmp for each line.
+    let is_equal = |new: &[u8; LINE], old: &[u8; LINE]| {
+        let words = new.as_chunks::<WORD>().0.iter().zip(old.as_chunks::<WORD>().0);
+        words.fold(0, |bits: u64, (new, old)| bits | (u64::from_ne_bytes(*new) ^ u64::from_ne_bytes(*old)))
+            == 0
+    };
     let lines = after[from..].as_chunks::<LINE>().0.iter();
     let equal: usize = match before {
-        Some(before) => {
-            lines.zip(before[from..].as_chunks::<LINE>().0).take_while(|(new, old)| new == old).count()
-        }
-        None => lines.take_while(|line| **line == [0; LINE]).count(),
+        Some(before) => lines
+            .zip(before[from..].as_chunks::<LINE>().0)
+            .take_while(|(new, old)| is_equal(new, old))
+            .count(),
+        None => lines.take_while(|line| is_equal(line, &[0; LINE])).count(),
     };
     let start = (from + equal * LINE..after.len()).step_by(WORD).find(|at| differs(*at))?;
     let mut end = start + WORD;
