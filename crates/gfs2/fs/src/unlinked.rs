@@ -1,17 +1,19 @@
 //! Deferred deletion of unlinked inodes. An inode may still be open, so it is freed only after the kernel has
 //! sent its last FORGET, and by the last node that references it.
 
-use std::collections::BTreeMap;
+mod queue;
+
+use std::cell::Cell;
 use std::sync::PoisonError;
 use std::time::Duration;
 
-use rustc_hash::FxHashSet;
-use threads::{Condvar, Instant, Mutex, MutexGuard};
+use threads::{Instant, Mutex, MutexGuard};
 
 use crate::error::Error;
 use crate::file_system::FileSystem;
 use crate::glock::iopen::IopenBusy;
 use crate::glock::name::LockMode;
+use queue::{DeleteQueue, Deletion, Task};
 
 /// The pause between scanning two resource groups for unlinked inodes left by an earlier mount or a failed
 /// node.
@@ -44,108 +46,79 @@ const UNMOUNT_LOCAL_TIMEOUT: Duration = Duration::from_secs(30);
 /// How many resource groups an unmount scans even if their glocks are slow to come.
 const UNMOUNT_SCAN_GROUPS_MIN: usize = 64;
 
+/// How long an allocation waits for deletions. They may need a glock that its operation holds.
+const ALLOCATION_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How often a waiting allocation checks whether the blocks freed so far are enough.
+const ALLOCATION_RETRY_INTERVAL: Duration = Duration::from_millis(100);
+
+/// How long statfs(2) waits for deletions. It must answer even while a recovery blocks them.
+const STATFS_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How long the two wait for the FORGET that follows an unlink.
+const ALLOCATION_FORGET_TIMEOUT: Duration = Duration::from_millis(100);
+const STATFS_FORGET_TIMEOUT: Duration = Duration::from_millis(10);
+
+threads::thread_local! {
+    /// The worker allocates when it syncs quotas, and must not wait for itself.
+    static IS_DELETE_WORKER: Cell<bool> = Cell::new(false);
+}
+
 /// The inodes that this node may have to delete. One thread runs `run_delete_worker`.
 #[derive(Debug, Default)]
 pub(crate) struct UnlinkedInodes {
-    state: Mutex<State>,
-    changed: Condvar,
+    queue: DeleteQueue,
     /// Held during each deletion, so that `delete_all_unlinked` leaves none in progress.
     deleting: Mutex<()>,
 }
 
-#[derive(Debug, Default)]
-struct State {
-    /// Inodes that wait for a FORGET: unlinked ones, and those that a previous daemon looked up.
-    referenced: FxHashSet<u64>,
-    /// Inodes to examine, by the time when that is due, with the number of attempts so far.
-    queue: BTreeMap<(Instant, u64), usize>,
-    /// When the next resource group is to be scanned, or `None` if all are.
-    next_scan: Option<Instant>,
-    worker: Worker,
-}
-
-#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-enum Worker {
-    #[default]
-    Running,
-    Stopping,
-    Stopped,
-}
-
-enum Task {
-    Examine { ino: u64, attempts: usize },
-    Scan,
-}
-
 impl UnlinkedInodes {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn add(&self, ino: u64) {
-        self.state().referenced.insert(ino);
-    }
-
-    fn change(&self, change: impl FnOnce(&mut State)) {
-        change(&mut self.state());
-        self.changed.notify_all();
-    }
-
-    fn examine_after(&self, delay: Duration, ino: u64, attempts: usize) {
-        self.change(|state| {
-            state.queue.insert((Instant::now() + delay, ino), attempts);
-        });
-    }
-
     /// Takes over the deletion of an inode, in case the node that asked for its iopen glock has given up.
     pub fn verify_later(&self, ino: u64) {
-        self.examine_after(VERIFY_DELAY, ino, 0);
+        self.queue.examine_after(VERIFY_DELAY, ino, Deletion::default());
     }
 
     /// Examines an inode that another node wants to delete, and that the kernel has been asked to evict.
     pub fn examine_after_eviction(&self, ino: u64) {
-        self.examine_after(EVICTION_DELAY, ino, 0);
+        self.queue.examine_after(EVICTION_DELAY, ino, Deletion::default());
     }
 
-    fn scan_later(&self) {
-        self.change(|state| state.next_scan = Some(Instant::now() + SCAN_INTERVAL));
-    }
-
-    /// Blocks until a task is due. Returns `None` once the worker is to stop.
-    fn next_task(&self) -> Option<Task> {
-        let mut state: MutexGuard<'_, State> = self.state();
-        while state.worker == Worker::Running {
-            let now: Instant = Instant::now();
-            if let Some(entry) = state.queue.first_entry().filter(|entry| entry.key().0 <= now) {
-                let ((_, ino), attempts) = entry.remove_entry();
-                return Some(Task::Examine { ino, attempts });
-            }
-            if state.next_scan.take_if(|due| *due <= now).is_some() {
-                return Some(Task::Scan);
-            }
-            let next: Option<Instant> =
-                state.queue.keys().next().map(|(due, _)| *due).into_iter().chain(state.next_scan).min();
-            state = match next {
-                Some(due) => {
-                    self.changed
-                        .wait_timeout(state, due.duration_since(now))
-                        .unwrap_or_else(PoisonError::into_inner)
-                        .0
-                }
-                None => self.changed.wait(state).unwrap_or_else(PoisonError::into_inner),
-            };
+    /// Waits a while for the files that were removed before an allocation first failed, and records that time in
+    /// `since`. Returns whether the next attempt at the allocation is to be the last.
+    pub fn wait_for_space(&self, since: &mut Option<Instant>) -> bool {
+        if IS_DELETE_WORKER.get() {
+            return true;
         }
-        None
+        let since: Instant = *since.get_or_insert_with(|| {
+            self.queue.wait_for_forgets(ALLOCATION_FORGET_TIMEOUT);
+            Instant::now()
+        });
+        self.queue.wait_for_released(since, ALLOCATION_RETRY_INTERVAL)
+            || since.elapsed() >= ALLOCATION_TIMEOUT
     }
 }
 
 impl FileSystem {
     /// Records an inode that has lost its last link, to be deleted when the kernel forgets it.
     pub fn add_unlinked(&self, ino: u64) {
-        self.unlinked.add(ino);
+        self.unlinked.queue.add_referenced(ino);
+        self.expect_forget(ino);
         // If another node had replaced the name after the kernel's lookup, the kernel does not know this inode.
         if self.has_lookups(ino) == Some(false) {
-            self.unlinked.examine_after(Duration::ZERO, ino, 0);
+            self.unlinked.queue.delete_after(Duration::ZERO, ino);
+        }
+    }
+
+    /// Notes that a name or an open file of an inode is gone. If the inode is unlinked, its blocks may soon be free.
+    pub fn expect_forget(&self, ino: u64) {
+        self.unlinked.queue.expect_forget(ino);
+    }
+
+    /// Waits briefly for the deletion of removed files, so that `statfs` counts their blocks as free.
+    pub fn wait_for_deletions(&self) {
+        if !self.is_frozen() {
+            self.unlinked.queue.wait_for_forgets(STATFS_FORGET_TIMEOUT);
+            self.unlinked.queue.wait_for_due(STATFS_TIMEOUT);
         }
     }
 
@@ -157,42 +130,35 @@ impl FileSystem {
     /// Handles a FUSE FORGET of `times` lookups.
     pub fn forget(&self, ino: u64, times: u64) {
         self.dec_lookup_count(ino, times);
-        let is_unlinked: bool = self.unlinked.state().referenced.contains(&ino);
-        if is_unlinked {
+        if self.unlinked.queue.is_referenced(ino) {
             // Without exact counts, this FORGET may have cancelled a lookup whose reply the kernel has yet to see.
             let is_exact: bool = !self.has_inherited_lookups(ino);
-            self.unlinked.examine_after(if is_exact { Duration::ZERO } else { VERIFY_DELAY }, ino, 0);
+            self.unlinked.queue.delete_after(if is_exact { Duration::ZERO } else { VERIFY_DELAY }, ino);
         }
     }
 
     /// Deletes unlinked inodes, including those left by earlier mounts and failed nodes, until
     /// `stop_delete_worker`. Needs a dedicated thread. `is_known` asks the kernel whether it references an inode.
     pub fn run_delete_worker(&self, is_known: impl Fn(u64) -> bool) {
-        self.unlinked.scan_later();
-        while let Some(task) = self.unlinked.next_task() {
+        IS_DELETE_WORKER.set(true);
+        self.unlinked.queue.scan_after(SCAN_INTERVAL);
+        while let Some(task) = self.unlinked.queue.next_task() {
             match task {
-                Task::Examine { ino, attempts } => self.examine(ino, attempts, &is_known),
+                Task::Examine { ino, deletion } => self.examine(ino, deletion, &is_known),
                 Task::Scan => {
                     let Ok(Some(found)) = self.scan_next_rgrp_for_unlinked() else { continue };
-                    found.into_iter().for_each(|ino| self.examine(ino, 0, &is_known));
-                    self.unlinked.scan_later();
+                    found.into_iter().for_each(|ino| self.unlinked.queue.delete_after(Duration::ZERO, ino));
+                    self.unlinked.queue.scan_after(SCAN_INTERVAL);
                 }
             }
         }
         self.delete_before_unmount();
-        self.unlinked.change(|state| state.worker = Worker::Stopped);
+        self.unlinked.queue.mark_stopped();
     }
 
     /// Stops the delete worker on unmount, and waits until it has deleted all remaining inodes.
     pub fn stop_delete_worker(&self) {
-        self.unlinked.change(|state| {
-            if state.worker == Worker::Running {
-                state.worker = Worker::Stopping;
-            }
-        });
-        drop(
-            self.unlinked.changed.wait_while(self.unlinked.state(), |state| state.worker != Worker::Stopped),
-        );
+        self.unlinked.queue.stop();
     }
 
     /// Deletes all recorded inodes at once. The caller must ensure that none of them is open on this node.
@@ -203,22 +169,18 @@ impl FileSystem {
     fn try_delete_all(&self) -> Vec<(u64, IopenBusy)> {
         let _deleting: MutexGuard<'_, ()> =
             self.unlinked.deleting.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut state: MutexGuard<'_, State> = self.unlinked.state();
-        let mut all: Vec<u64> = std::mem::take(&mut state.queue).into_keys().map(|(_, ino)| ino).collect();
-        all.extend(state.referenced.drain());
-        drop(state);
-        self.try_delete_each(all)
+        self.try_delete_each(self.unlinked.queue.take_all())
     }
 
     /// Starts a new scan of all resource groups, because a failed node may have left unlinked inodes.
     pub(crate) fn rescan_for_unlinked(&self) {
         self.core_unchecked().rgrps.restart_unlinked_scan();
-        self.unlinked.scan_later();
+        self.unlinked.queue.scan_after(SCAN_INTERVAL);
     }
 
-    fn examine(&self, ino: u64, attempts: usize, is_known: impl Fn(u64) -> bool) {
+    fn examine(&self, ino: u64, deletion: Deletion, is_known: impl Fn(u64) -> bool) {
         // Add the inode before asking the kernel, so that a concurrent FORGET is not missed.
-        self.unlinked.add(ino);
+        self.unlinked.queue.add_referenced(ino);
         if self.has_inherited_lookups(ino) && !is_known(ino) {
             self.core_unchecked().glocks.iter_mut().for_each(|glocks| glocks.clear_inherited_lookups(ino));
             self.cluster.notify();
@@ -233,11 +195,12 @@ impl FileSystem {
         }
         let _deleting: MutexGuard<'_, ()> =
             self.unlinked.deleting.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_due: bool = self.unlinked.state().referenced.remove(&ino);
+        let is_due: bool = self.unlinked.queue.remove_referenced(ino);
         if is_due && let Err(busy) = self.try_delete(ino) {
             let may_have_old_peers: bool = self.is_shared() && !self.cluster.has_kernel_peers();
-            if let Some((delay, attempts)) = next_attempt(busy, attempts, may_have_old_peers) {
-                self.unlinked.examine_after(delay, ino, attempts);
+            if let Some((delay, attempts)) = next_attempt(busy, deletion.attempts, may_have_old_peers) {
+                let released: Option<Instant> = deletion.released.filter(|_| delay < LATE_RETRY_DELAY);
+                self.unlinked.queue.examine_after(delay, ino, Deletion { attempts, released });
             }
         }
     }
@@ -251,7 +214,7 @@ impl FileSystem {
         if self.is_frozen() {
             return;
         }
-        self.clear_lookup_counts().into_iter().for_each(|ino| self.unlinked.add(ino));
+        self.clear_lookup_counts().into_iter().for_each(|ino| self.unlinked.queue.add_referenced(ino));
         let mut left: Vec<(u64, IopenBusy)> = self.try_delete_all();
         let deadline: Instant = Instant::now() + UNMOUNT_TIMEOUT;
         // A node may have failed just before the unmount.
@@ -265,7 +228,7 @@ impl FileSystem {
         let since: Instant = Instant::now();
         loop {
             // The demote worker may have added inodes meanwhile.
-            left.into_iter().for_each(|(ino, _)| self.unlinked.add(ino));
+            left.into_iter().for_each(|(ino, _)| self.unlinked.queue.add_referenced(ino));
             left = self.try_delete_all();
             let timeout = |busy: IopenBusy| match busy {
                 IopenBusy::Local => UNMOUNT_LOCAL_TIMEOUT,

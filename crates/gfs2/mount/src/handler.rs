@@ -21,7 +21,7 @@ use fuse::abi::{
 use fuse::{Answer, Call, Device, Errno, MountFlags, Notifier, Operation, Request};
 use gfs2_fs::{
     Attributes, Delivery, Error, FileSystem, FileType, HandoverKey, HandoverStore, LockDlm, Resends,
-    Timestamp, for_request, ignoring_quota_limits,
+    Timestamp, for_request,
 };
 use rustc_hash::FxHashSet;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -213,13 +213,7 @@ impl Handler {
             return dlm.interrupt(request.number());
         }
         let _reply_guard = self.fs.begin_reply();
-        let outcome = match self.answer_once(&request) {
-            // Check the capability only after a refusal, because that takes longer than most requests.
-            Err(Errno::DQUOT) if caller::may_exceed_quotas(request.pid) => {
-                ignoring_quota_limits(|| self.answer_once(&request))
-            }
-            outcome => outcome,
-        };
+        let outcome: Outcome = caller::with_quota_privilege(request.pid, || self.answer_once(&request));
         if let (Some(shared), Ok(answer)) = (&self.shared, &outcome) {
             shared.names.observe(&request, answer);
         }
@@ -351,6 +345,7 @@ impl Handler {
                     self.fs.remove_mapping(ino);
                 }
                 self.fs.release_reservation(ino);
+                self.fs.expect_forget(ino);
                 Ok(Answer::Done)
             }
             Operation::Releasedir(_) => Ok(Answer::Done),
@@ -408,6 +403,7 @@ impl Handler {
     }
 
     fn statfs(&self) -> Outcome {
+        self.fs.wait_for_deletions();
         let statistics = self.fs.statfs().map_err(errno_of)?;
         Ok(Answer::Statfs(StatfsOut {
             blocks: statistics.blocks,

@@ -117,6 +117,7 @@ const SCENARIOS: &[Scenario<Stage>] = &[
     scenario!("lock-order", PAIR, names::lock_order),
     scenario!("statfs", PAIR, space::statfs),
     scenario!("full-disk", PAIR, space::full_disk),
+    scenario!("space-is-free-after-rm", PAIR, space::free_after_removal),
     scenario!("quota-set-by-the-kernel", PAIR, |cluster| space::quota(cluster, THE_KERNEL, OURS)),
     scenario!("quota-set-by-us", PAIR, |cluster| space::quota(cluster, OURS, THE_KERNEL)),
     scenario!("grown-by-the-kernel", PAIR, |cluster| administration::grow(cluster, THE_KERNEL, OURS)),

@@ -73,6 +73,13 @@ impl FileSystem {
         self.write_transaction(&mut guard, FLUSH_NORMAL)
     }
 
+    /// Like `commit`, but does not flush the device if all metadata is durable already.
+    pub(crate) fn commit_changes(&self) -> Result<(), Error> {
+        let Some(wanted) = self.core()?.log().map(Log::newest_generation) else { return Ok(()) };
+        let mut guard: FlushGuard<'_> = self.journal_writer.lock();
+        if guard.is_durable(wanted) { Ok(()) } else { self.write_transaction(&mut guard, FLUSH_NORMAL) }
+    }
+
     fn flush(&self) -> Result<(), Error> {
         self.journal_writer
             .flush(&*self.device)

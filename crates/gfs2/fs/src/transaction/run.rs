@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use rustix::io::Errno;
-use threads::MutexGuard;
+use threads::{Instant, MutexGuard};
 
 use super::data_write::{DataWrite, WriteSource};
 use super::state::Core;
@@ -41,7 +41,8 @@ impl FileSystem {
         payload: &[u8],
         mut operation: impl FnMut(&mut Transaction<'_>) -> Attempt<T>,
     ) -> Result<T, Error> {
-        let (mut times_full, mut has_freed) = (0, false);
+        let mut times_full: u32 = 0;
+        let (mut short_since, mut final_errors): (Option<Instant>, Vec<Errno>) = (None, Vec::new());
         let (mut required, mut holders) = (RequiredGlocks::new(), None);
         loop {
             let mut core = self.core()?;
@@ -116,13 +117,19 @@ impl FileSystem {
                     self.release_reply_glocks();
                     self.wait_for_gate(|gate| !gate.is_frozen())?;
                 }
-                Err(Abort::Refused(Errno::NOSPC))
-                    if !has_freed && core.log.as_ref().is_some_and(Log::is_dirty) =>
+                Err(Abort::Refused(errno @ (Errno::NOSPC | Errno::DQUOT)))
+                    if !final_errors.contains(&errno) =>
                 {
-                    // A commit makes the blocks freed by the running transaction available.
-                    has_freed = true;
                     drop(core);
-                    self.commit()?;
+                    drop(holders.take());
+                    self.release_reply_glocks();
+                    if self.unlinked.wait_for_space(&mut short_since) {
+                        final_errors.push(errno);
+                    }
+                    if errno == Errno::NOSPC {
+                        // Freed blocks become available when their transaction's commit has ended.
+                        self.commit_changes()?;
+                    }
                 }
                 Err(Abort::Refused(errno)) => {
                     // The kernel may cache a negative result too.

@@ -89,3 +89,23 @@ fn a_block_that_a_commit_in_progress_allocates_is_not_reused() {
     fs.sync().unwrap();
     assert_survives_a_power_failure(&disk, b"second", &[2; 10_000]);
 }
+
+#[test]
+fn an_allocation_waits_for_the_commit_that_frees_its_blocks() {
+    let hook = Hook::default();
+    let fs = mount(HookedDisk(Disk::image("nolock-fresh"), hook.clone()));
+    let (old, new) = (create(&fs, b"old", b""), create(&fs, b"new", b""));
+    fs.allocate(old, 0..(fs.statfs().unwrap().free - 100) * 4096, false).unwrap();
+    fs.sync().unwrap();
+    remove(&fs, b"old");
+    let (begun, has_begun) = std::sync::mpsc::channel();
+    *hook.lock().unwrap() = Some(Box::new(move || {
+        begun.send(()).unwrap();
+        std::thread::sleep(std::time::Duration::from_millis(200));
+    }));
+    std::thread::scope(|scope| {
+        scope.spawn(|| fs.sync().unwrap());
+        has_begun.recv().unwrap();
+        fs.write(new, 0, &vec![1; 1 << 20]).unwrap();
+    });
+}

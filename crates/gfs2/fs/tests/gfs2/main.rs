@@ -3,6 +3,7 @@
 mod block_reuse;
 mod crash;
 mod disk;
+mod freed_space;
 mod grow;
 mod images;
 mod manifest;

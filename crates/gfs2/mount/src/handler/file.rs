@@ -13,7 +13,7 @@ use gfs2_fs::{Attributes, Error, Flags, HandoverKey, HandoverStore, ReplyGuard, 
 use super::{Handler, Outcome, errno_of};
 use crate::handover_table::HandoverTable;
 use crate::kernel_cache::spawn_notification;
-use crate::privileges;
+use crate::{caller, privileges};
 
 /// The `FALLOC_FL_KEEP_SIZE` mode bit of fallocate(2): the file size does not change.
 const FALLOC_KEEP_SIZE: u32 = 1;
@@ -102,9 +102,10 @@ impl Handler {
         let Operation::Write(write, bytes) = request.operation else { return };
         let (node, ino, number): (u64, u64, u64) =
             (request.node, self.ino(request.node), request.unique.number());
-        let written: Result<u64, Error> = self
-            .write_once(ino, write, bytes, number, handover)
-            .and_then(|offset| self.sync_if_requested(write).map(|()| offset));
+        let written: Result<u64, Errno> = caller::with_quota_privilege(request.pid, || {
+            let offset: u64 = self.write_once(ino, write, bytes, number, handover).map_err(errno_of)?;
+            self.sync_if_requested(write).map(|()| offset).map_err(errno_of)
+        });
         let (size, is_from_cache) = (write.size, write.write_flags & fuse::abi::WRITE_CACHE != 0);
         match written {
             Ok(offset) if !is_from_cache && self.fs.has_cached_pages(ino) => {
@@ -119,7 +120,7 @@ impl Handler {
                 });
             }
             written => {
-                call.answer(written.map(|_| Answer::Written(size)).map_err(errno_of));
+                call.answer(written.map(|_| Answer::Written(size)));
                 handover.remove(HandoverKey::Written(number));
             }
         }

@@ -115,6 +115,28 @@ pub fn full_disk(cluster: &mut Cluster) -> anyhow::Result<()> {
     check(cluster.on_all(|node| fill(node))?.iter().sum())
 }
 
+/// A file that fills most of the disk can be replaced at once, and statfs(2) shows its removal at once.
+pub fn free_after_removal(cluster: &mut Cluster) -> anyhow::Result<()> {
+    // One process, because starting another would give a background deletion time to end.
+    const REPLACE: &str = r#"cd $top; python3 -c '
+import os
+size = os.statvfs(".").f_bfree * 4096 * 2 // 3
+for turn in range(12):
+    with open("large", "w") as file:
+        os.posix_fallocate(file.fileno(), 0, size)
+        used = os.statvfs(".").f_bfree
+        if turn % 3 == 0: os.unlink("large")
+    if turn % 3: os.unlink("large")
+    assert turn % 2 or (os.statvfs(".").f_bfree - used) * 4096 >= size, turn
+'"#;
+    let empty: Usage = prepare(cluster, 96, "")?;
+    for (node, _) in both_ways(cluster) {
+        node.run(REPLACE)?;
+        await_usage(cluster, &format!("{empty:?}"), |usage| usage == empty)?;
+    }
+    Ok(())
+}
+
 /// A limit that `setter` has set must count the blocks that a user has written on both nodes. A limit that
 /// `other` raises must then take effect on `setter`.
 pub fn quota(cluster: &mut Cluster, setter: usize, other: usize) -> anyhow::Result<()> {
