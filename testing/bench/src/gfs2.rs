@@ -22,8 +22,8 @@ use contender::{Contender, Kind};
 use files::{STEPS, Step};
 
 pub use contender::serve_floor;
-pub use files::Scale;
-pub use uml::measure;
+pub use files::{PER_FILE, Scale};
+pub use uml::{IMPLEMENTATIONS, measure, prepare_guest, run_mounted};
 
 /// The benchmark's target for the GFS2 daemon's peak memory: the default of the `memory` option plus the
 /// program itself.

@@ -16,6 +16,8 @@ mod fio;
 mod gfs2;
 mod gfs2_shared;
 mod gluster;
+mod guest_pair;
+mod instructions;
 mod lab;
 mod machine;
 mod plain;
@@ -68,6 +70,8 @@ enum Benchmark {
     Qemu,
     /// Count DRBD's system calls per request, and measure devices of 2 and 16 TB, and 100 resources
     DrbdCosts,
+    /// Count the instructions of a write to DRBD and of a small file on GFS2, beside the kernel's, in QEMU
+    Instructions,
     /// Compare the GlusterFS client and servers with upstream's, a local disk and FUSE's overhead
     Gluster {
         #[command(flatten)]
@@ -101,6 +105,9 @@ enum Benchmark {
     /// Run the file workloads in a directory and print each result
     #[command(hide = true)]
     Files { directory: PathBuf, tree: PathBuf, directories: usize, large_mib: usize },
+    /// Count the instructions of the file workloads in a directory
+    #[command(hide = true)]
+    FileInstructions { directory: PathBuf },
     /// Measurement programs that the benchmarks run inside lab containers
     #[command(subcommand, hide = true)]
     Plain(plain::Probe),
@@ -138,6 +145,7 @@ fn main() -> ExitCode {
         Benchmark::Uml => ("uml", &|effort| uml::run(effort, Emulator::UserModeLinux)),
         Benchmark::Qemu => ("qemu", &|effort| uml::run(effort, Emulator::Qemu)),
         Benchmark::DrbdCosts => ("drbd-costs", &drbd_costs::run),
+        Benchmark::Instructions => ("instructions", &instructions::run),
         Benchmark::Gluster { selection, two_clients: true, delay_us } => {
             ("gluster", &|effort| gluster::with_two_clients(effort, selection, *delay_us))
         }
@@ -161,6 +169,9 @@ fn main() -> ExitCode {
                 tree_files: 0,
             };
             return exit_code("files", gfs2::measure(directory, &amount));
+        }
+        Benchmark::FileInstructions { directory } => {
+            return exit_code("file-instructions", instructions::count_files(directory));
         }
         Benchmark::Plain(part) => return exit_code("plain", plain::run(part)),
     };

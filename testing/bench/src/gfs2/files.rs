@@ -17,6 +17,7 @@ const FILES_PER_DIRECTORY: usize = 200;
 const CHUNK_BYTES: usize = 1 << 20;
 
 /// The amount of data and the number of files that the GFS2 benchmark's workloads use.
+#[derive(Default)]
 pub struct Scale {
     /// The number of directories, each with [`FILES_PER_DIRECTORY`] small files.
     pub directories: usize,
@@ -43,6 +44,10 @@ impl Scale {
         Ok(Self { directories, large_mib, tree, tree_files })
     }
 
+    pub fn small_files(&self) -> usize {
+        self.directories * FILES_PER_DIRECTORY
+    }
+
     /// Returns smaller benchmark sizes: the number of directories and the size of the large file are divided
     /// by `times`. The source tree to unpack stays the same.
     pub fn part(&self, times: usize) -> Self {
@@ -55,13 +60,19 @@ impl Scale {
     }
 }
 
+type Work = fn(&Path, &Scale) -> anyhow::Result<()>;
+
+/// The workloads that touch each small file once, in running order.
+pub const PER_FILE: [(&str, Work); 4] =
+    [("create", create), ("stat", stat), ("read", read), ("remove", remove)];
+
 /// A workload of the GFS2 benchmark, which becomes one row of the report.
 pub struct Step {
     pub what: &'static str,
     pub unit: &'static str,
     /// Whether the benchmark drops the kernel's caches before it measures this workload.
     pub is_cold: bool,
-    work: fn(&Path, &Scale) -> anyhow::Result<()>,
+    work: Work,
     /// The benchmarked file systems on which this workload is not run.
     pub without: &'static [Kind],
     pub goals: &'static [(&'static str, f64)],
@@ -76,16 +87,11 @@ impl Step {
 
 const RATE: &str = "MiB/s";
 
-const fn step(
-    what: &'static str,
-    is_cold: bool,
-    work: fn(&Path, &Scale) -> anyhow::Result<()>,
-    goals: &'static [(&'static str, f64)],
-) -> Step {
+const fn step(what: &'static str, is_cold: bool, work: Work, goals: &'static [(&'static str, f64)]) -> Step {
     Step { what, unit: "s", is_cold, work, without: &[], goals }
 }
 
-const fn large(what: &'static str, is_cold: bool, work: fn(&Path, &Scale) -> anyhow::Result<()>) -> Step {
+const fn large(what: &'static str, is_cold: bool, work: Work) -> Step {
     let without = &[Kind::Floor, Kind::Fuse2fs];
     Step { what, unit: RATE, is_cold, work, without, goals: &[(EXT4, 0.9)] }
 }
@@ -131,8 +137,7 @@ pub fn run_step(step: &Step, directory: &Path, scale: &Scale) -> anyhow::Result<
 
 fn small_files(directory: &Path, scale: &Scale) -> impl Iterator<Item = PathBuf> {
     let small = directory.join("small");
-    (0..scale.directories * FILES_PER_DIRECTORY)
-        .map(move |file| small.join(format!("{}/{file}", file / FILES_PER_DIRECTORY)))
+    (0..scale.small_files()).map(move |file| small.join(format!("{}/{file}", file / FILES_PER_DIRECTORY)))
 }
 
 fn create(directory: &Path, scale: &Scale) -> anyhow::Result<()> {

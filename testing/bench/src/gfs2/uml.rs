@@ -22,7 +22,7 @@ const TURN_TIME_MAX: Duration = Duration::from_secs(600);
 const KERNEL: &str = "the kernel's";
 
 /// The report label of each file system that is benchmarked, and the shell command that mounts it on `$top`.
-const IMPLEMENTATIONS: [(&str, &str); 3] = [
+pub const IMPLEMENTATIONS: [(&str, &str); 3] = [
     ("ours", "lockstep mount.gfs2 /dev/ubda $top"),
     (KERNEL, "mount -i -t gfs2 /dev/ubda $top"),
     (FLOOR, "bench floor $top >&2 & until mountpoint -q $top; do sleep 0.1; done"),
@@ -40,9 +40,9 @@ pub fn race(
     File::create(&disk)?.set_len(DISK_BYTES)?;
     let mut node = Node::boot_in(emulator, segment, Host::First, &shelf, &disk)?;
     node.install_lockstep()?;
-    node.install(&std::env::current_exe()?, "bench")?;
+    prepare_guest(&mut node)?;
     fs::copy(&amount.tree, shelf.join("tree.tar"))?;
-    node.run("cp /mailbox/tree.tar /tmp && modprobe gfs2 && mkdir -p /run/top")?;
+    node.run("cp /mailbox/tree.tar /tmp")?;
 
     let makers = IMPLEMENTATIONS.map(|(maker, _)| maker);
     let place: &str = if emulator == Emulator::Qemu { "in QEMU: " } else { "in User Mode Linux: " };
@@ -50,18 +50,11 @@ pub fn race(
     for round in 0..rounds {
         for turn in 0..IMPLEMENTATIONS.len() {
             let index = (turn + round) % IMPLEMENTATIONS.len();
-            let (maker, mount) = IMPLEMENTATIONS[index];
-            let script = format!(
-                "set -e; PATH=$PATH:/run/ours; top=/run/top\n\
-                 mkfs.gfs2 -O -q -p lock_nolock -J 32 /dev/ubda >&2; {mount}\n\
-                 bench files $top /tmp/tree.tar {} {}; umount $top",
-                amount.directories,
-                // The large file does not fit into the node's memory.
-                if maker == FLOOR { 0 } else { amount.large_mib }
-            );
-            let finished = node.finish(&script, TURN_TIME_MAX)?;
-            ensure!(finished.status == Some(0), "{maker}: {}{}", finished.stdout, finished.stderr);
-            super::take_values(&mut races, index, &finished.stdout)?;
+            // The large file does not fit into the node's memory.
+            let large_mib: usize = if makers[index] == FLOOR { 0 } else { amount.large_mib };
+            let command: String =
+                format!("bench files $top /tmp/tree.tar {} {large_mib}", amount.directories);
+            super::take_values(&mut races, index, &run_mounted(&mut node, index, &command)?)?;
         }
     }
     for race in &mut races {
@@ -71,6 +64,25 @@ pub fn race(
         race.goals = if race.is_rate { &[(KERNEL, 0.9)] } else { &[(KERNEL, 0.5)] };
     }
     Ok(races)
+}
+
+/// Prepares a guest that has Lockstep for [`run_mounted`].
+pub fn prepare_guest(node: &mut Node) -> anyhow::Result<()> {
+    node.install(&std::env::current_exe()?, "bench")?;
+    node.run("modprobe gfs2 && mkdir -p /run/top").map(drop)
+}
+
+/// Returns the output of `command`, with a new file system of the implementation `index` on `$top`.
+pub fn run_mounted(node: &mut Node, index: usize, command: &str) -> anyhow::Result<String> {
+    let (name, mount): (&str, &str) = IMPLEMENTATIONS[index];
+    let script: String = format!(
+        "set -e; PATH=$PATH:/run/ours; top=/run/top\n\
+         mkfs.gfs2 -O -q -p lock_nolock -J 32 /dev/ubda >&2; {mount}\n\
+         {command}; umount $top"
+    );
+    let finished = node.finish(&script, TURN_TIME_MAX)?;
+    ensure!(finished.status == Some(0), "{name}: {}{}", finished.stdout, finished.stderr);
+    Ok(finished.stdout)
 }
 
 /// Runs each benchmark workload that needs no cold cache in `directory`, and prints one result per line.

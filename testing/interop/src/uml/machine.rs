@@ -31,6 +31,8 @@ pub enum Emulator {
     UserModeLinux,
     /// Needs [`qemu::install`].
     Qemu,
+    /// QEMU with a clock that advances by a nanosecond for each instruction, so that processor time counts them.
+    CountingQemu,
 }
 
 /// The replies received so far on the serial line of a User Mode Linux node.
@@ -212,9 +214,13 @@ fn command_line(
         format!("{GUEST_VARIABLE}={name}"),
         format!("lockstep_address={address}"),
     ];
-    if emulator == Emulator::Qemu {
+    if emulator != Emulator::UserModeLinux {
         parameters.push(format!("lockstep_init={}", exe.display()));
-        return qemu::command_line(&parameters, &tap(name), &mac, directory, disk);
+        let mut words: Vec<String> = qemu::command_line(&parameters, &tap(name), &mac, directory, disk)?;
+        if emulator == Emulator::CountingQemu {
+            words.extend(["-icount", "shift=0"].map(str::to_owned));
+        }
+        return Ok(words);
     }
     let directory = directory.display();
     let own: Vec<String> = vec![
