@@ -1,21 +1,61 @@
 //! `cargo xtask bench`: runs the benchmarks on a release build.
 
-use std::path::Path;
+use std::num::NonZeroUsize;
+use std::path::PathBuf;
 use std::process::Command;
 
 use crate::process;
 use crate::setup;
 use crate::workspace::{Profile, Workspace};
 
-/// Implements `cargo xtask bench`: makes release builds of Lockstep and the benchmark program, and runs the
-/// benchmark `name`.
-pub fn run(
-    workspace: &Workspace,
-    name: &str,
-    json: Option<&Path>,
+#[derive(clap::Args)]
+pub struct Arguments {
+    /// Benchmark: drbd, drbd-costs, uml, qemu, instructions, lab, cluster, scheduler, gfs2, gfs2-shared, gluster,
+    /// gluster-servers, gluster-memory, gluster-scale
+    name: String,
+    /// Also write the results to this file
+    #[arg(long, value_name = "FILE")]
+    json: Option<PathBuf>,
+    /// Use short rounds, only to check that the benchmark runs
+    #[arg(long)]
     quick: bool,
-    options: Vec<String>,
-) -> anyhow::Result<bool> {
+    /// Run this many rounds, instead of three or of one with --quick
+    #[arg(long, value_name = "NUMBER")]
+    rounds: Option<NonZeroUsize>,
+    /// gluster: limit the client's link to this many megabits a second
+    #[arg(long, value_name = "NUMBER")]
+    limit_mbit: Option<u32>,
+    /// gluster: links are as fast as this machine, as with `nova boot --no-limits`; the default
+    #[arg(long, conflicts_with = "limit_mbit")]
+    no_limits: bool,
+    /// gluster: the kinds of volume, with commas: replicated (the default), sharded, dispersed, tls
+    #[arg(long, value_name = "KINDS")]
+    volumes: Option<String>,
+    /// gluster: compare with the GlusterFS packages that are unpacked here
+    #[arg(long, value_name = "DIR")]
+    gluster: Option<String>,
+    /// gluster: run tar, git and others on two clients, beside GlusterFS and MooseFS
+    #[arg(long, conflicts_with = "volumes")]
+    two_clients: bool,
+    /// With --two-clients: add this many microseconds to a round trip
+    #[arg(long, value_name = "NUMBER", requires = "two_clients")]
+    delay_us: Option<u32>,
+}
+
+/// Makes release builds of Lockstep and the benchmark program, and runs a benchmark.
+pub fn run(workspace: &Workspace, arguments: &Arguments) -> anyhow::Result<bool> {
+    let Arguments {
+        name,
+        json,
+        quick,
+        rounds,
+        limit_mbit,
+        no_limits,
+        volumes,
+        gluster,
+        two_clients,
+        delay_us,
+    } = arguments;
     setup::quietly("bench")?;
     let programs = workspace.build_programs(&["lockstep", "bench"], Profile::Release)?;
     let mut bench = Command::new(programs.join("bench"));
@@ -23,9 +63,16 @@ pub fn run(
     if let Some(json) = json {
         bench.arg("--json").arg(json);
     }
-    if quick {
-        bench.arg("--quick");
-    }
-    bench.args(options);
+    let options: [Option<String>; 8] = [
+        quick.then(|| "--quick".to_owned()),
+        rounds.map(|count| format!("--rounds={count}")),
+        limit_mbit.map(|mbit| format!("--limit-mbit={mbit}")),
+        no_limits.then(|| "--no-limits".to_owned()),
+        volumes.as_ref().map(|kinds| format!("--volumes={kinds}")),
+        gluster.as_ref().map(|packages| format!("--gluster={packages}")),
+        two_clients.then(|| "--two-clients".to_owned()),
+        delay_us.map(|delay| format!("--delay-us={delay}")),
+    ];
+    bench.args(options.into_iter().flatten());
     process::succeeds(&mut bench)
 }

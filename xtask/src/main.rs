@@ -118,28 +118,7 @@ enum Command {
         list: bool,
     },
     /// Benchmark Lockstep against comparable software on this machine
-    Bench {
-        /// Benchmark: drbd, uml, lab, cluster, scheduler, gfs2, gfs2-shared, gluster, gluster-servers, gluster-memory, gluster-scale
-        name: String,
-        /// Also write the results to this file
-        #[arg(long, value_name = "FILE")]
-        json: Option<PathBuf>,
-        /// Use short rounds, only to check that the benchmark runs
-        #[arg(long)]
-        quick: bool,
-        /// gluster: limit the client's link to this many megabits a second
-        #[arg(long, value_name = "NUMBER")]
-        limit_mbit: Option<u32>,
-        /// gluster: links are as fast as this machine, as with `nova boot --no-limits`; the default
-        #[arg(long, conflicts_with = "limit_mbit")]
-        no_limits: bool,
-        /// gluster: the kinds of volume, with commas: replicated (the default), sharded, dispersed, tls
-        #[arg(long, value_name = "KINDS")]
-        volumes: Option<String>,
-        /// gluster: compare with the GlusterFS packages that are unpacked here
-        #[arg(long, value_name = "DIR")]
-        gluster: Option<String>,
-    },
+    Bench(bench::Arguments),
     /// Install the binary, its command links, the units and the manual pages
     Install {
         /// The destination: /usr/local, or a staging directory
@@ -204,14 +183,7 @@ fn run(command: Command) -> anyhow::Result<bool> {
         Command::Fuzz { target, seconds, seed, guided, list } => {
             suite::fuzz(&workspace, target.as_deref(), seconds, seed, guided, list)
         }
-        Command::Bench { name, json, quick, limit_mbit, volumes, gluster, .. } => {
-            let options: [Option<String>; 3] = [
-                limit_mbit.map(|mbit| format!("--limit-mbit={mbit}")),
-                volumes.map(|kinds| format!("--volumes={kinds}")),
-                gluster.map(|packages| format!("--gluster={packages}")),
-            ];
-            bench::run(&workspace, &name, json.as_deref(), quick, options.into_iter().flatten().collect())
-        }
+        Command::Bench(arguments) => bench::run(&workspace, &arguments),
         Command::Install { prefix, binary } => install::run(&workspace, &binary.path(&workspace)?, &prefix),
         Command::Package { options, binary } => {
             packaging::run(&workspace, &binary.path(&workspace)?, &options)
