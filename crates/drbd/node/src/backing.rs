@@ -45,6 +45,10 @@ fn open(path: &Path) -> io::Result<Device> {
         let bytes = file.metadata()?.len();
         return Ok(Device { file, bytes, block_bytes: 512 });
     }
+    // open(2) accepts a read-only device, such as the ublk device of a Secondary below a stacked resource.
+    if block::is_read_only(&file)? {
+        return Err(rustix::io::Errno::ROFS.into());
+    }
     let bytes = rustix::fs::seek(&file, rustix::fs::SeekFrom::End(0))?;
     let mut block_bytes: libc::c_int = 512;
     // SAFETY: BLKSSZGET writes one int.

@@ -1,8 +1,8 @@
-//! The frontends of a minor: its block device and its NBD socket. They exist only while the minor is Primary.
+//! The frontends of a minor: its block device and its NBD socket. They serve requests only while the minor is Primary.
 
-mod failing;
 mod kind;
 mod loop_device;
+mod standby;
 mod ublk_device;
 
 use std::io;
@@ -16,26 +16,15 @@ pub use ublk::Geometry;
 
 use crate::device_names::{DEV, DeviceNames};
 use crate::handover::{HandoverStore, InheritedDevice, InheritedFrontends};
-use crate::resource_thread::{Resizer, ThreadCommand, ThreadHandle, apply_size};
-use failing::FailingFrontend;
+use crate::resource_thread::{Resizer, ServiceMode, ThreadCommand, ThreadHandle, apply_size};
 pub use kind::DeviceKind;
-
-/// Whether a DRBD device serves or fails its requests after it was taken over from the previous daemon
-/// process.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum ServiceMode {
-    /// The DRBD device, taken over from the previous daemon process, passes its requests to the DRBD engine
-    /// as usual.
-    Normal,
-    /// The DRBD device, taken over from the previous daemon process, fails every request with an I/O error.
-    Failing,
-}
+pub use standby::StandbyDevice;
 
 /// What the DRBD daemon needs to create and serve the block device and the NBD socket of one minor, and to
 /// keep them open across a restart.
 #[derive(Clone, Copy, Debug)]
 pub struct FrontendContext<'a> {
-    /// The DRBD daemon's runtime directory, which holds a directory for each Primary minor.
+    /// The DRBD daemon's runtime directory, which holds a directory for each minor with a block device.
     pub run: &'a Path,
     pub minor: u32,
     /// The minor's volume number within its resource.
@@ -49,19 +38,32 @@ pub struct FrontendContext<'a> {
 }
 
 impl FrontendContext<'_> {
+    /// The path of /dev/drbdN.
+    fn node(&self) -> PathBuf {
+        DeviceNames::new(Path::new(DEV), self.minor).node()
+    }
+
     fn serve(
         &self,
         number: u32,
         front: impl Frontend + Send + 'static,
         service: ServiceMode,
     ) -> io::Result<()> {
-        let front: Box<dyn Frontend + Send> = match service {
-            ServiceMode::Normal => Box::new(front),
-            ServiceMode::Failing => Box::new(FailingFrontend::new(front)),
-        };
+        let front: Box<dyn Frontend + Send> = Box::new(front);
         self.thread
-            .request(|reply| ThreadCommand::AddFrontend { volume: self.volume, number, front, reply })
+            .request(|reply| ThreadCommand::AddFrontend {
+                volume: self.volume,
+                number,
+                front,
+                service,
+                reply,
+            })
             .ok_or_else(|| io::Error::other("the resource's thread has exited"))
+    }
+
+    /// Makes the device's next udev event announce its names to systemd.
+    fn write_udev_properties(&self, names: &DeviceNames) -> io::Result<()> {
+        std::fs::write(udev_path(self.run, self.minor), names.udev_properties())
     }
 
     /// Makes the block device follow the volume's size, which may have changed while the device was not served.
@@ -149,7 +151,8 @@ pub enum CloseError {
 }
 
 impl Frontends {
-    /// Creates the block device and the NBD socket of a minor.
+    /// Creates the block device and the NBD socket of a minor. A `standby` device must [fit](StandbyDevice::fits),
+    /// and becomes the block device.
     ///
     /// # Errors
     /// If the block device cannot be set up; nothing of it is left.
@@ -158,15 +161,21 @@ impl Frontends {
         kind: DeviceKind,
         geometry: Geometry,
         names: &DeviceNames,
+        standby: Option<StandbyDevice>,
     ) -> io::Result<Self> {
         let FrontendContext { run, minor, .. } = *context;
-        std::fs::create_dir_all(mount_point(run, minor))?;
-        std::fs::write(udev_path(run, minor), names.udev_properties())?;
-        let device: BlockDevice = match kind.or_fallback() {
-            DeviceKind::Loop => loop_device::open(context, geometry, names).map(BlockDevice::Loop),
-            DeviceKind::Ublk => ublk_device::open(context, geometry).map(BlockDevice::Ublk),
-        }
-        .inspect_err(|_| context.abandon_device())?;
+        let open_device = || {
+            if let Some(standby) = standby {
+                return standby.promote(context, names).map(BlockDevice::Ublk);
+            }
+            std::fs::create_dir_all(mount_point(run, minor))?;
+            context.write_udev_properties(names)?;
+            match kind.or_fallback() {
+                DeviceKind::Loop => loop_device::open(context, geometry, names).map(BlockDevice::Loop),
+                DeviceKind::Ublk => ublk_device::open(context, geometry).map(BlockDevice::Ublk),
+            }
+        };
+        let device: BlockDevice = open_device().inspect_err(|_| context.abandon_device())?;
         context.serve_nbd(listen(&nbd_path(run, minor)), geometry, ServiceMode::Normal);
         Ok(Self { device })
     }
@@ -250,7 +259,7 @@ impl Frontends {
 /// users get I/O errors.
 pub fn clear(run: &Path, minor: u32, handover: &HandoverStore) {
     // Close the FUSE session first, because the last close of the loop device would wait for it.
-    for kind in ["fuse", "loop", "ublk", "nbd"] {
+    for kind in ["fuse", "loop", "ublk", "standby", "nbd"] {
         handover.remove(&format!("{kind}/{minor}"));
     }
     DeviceNames::new(Path::new(DEV), minor).replace_stale_node();

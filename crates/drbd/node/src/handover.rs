@@ -186,6 +186,8 @@ pub struct InheritedState {
     pub resources: Vec<ResourceRecord>,
     /// The frontends of each Primary minor.
     pub frontends: BTreeMap<u32, InheritedFrontends>,
+    /// The ublk device of each Secondary minor that has one.
+    pub standby: BTreeMap<u32, ublk::Device>,
     /// Names of the resources that may write only while they hold the cluster's write lease.
     pub leased_resources: BTreeSet<String>,
     /// The listening control socket.
@@ -268,6 +270,9 @@ impl HandoverStore {
                         );
                     }
                 }
+                Some(("standby", minor)) => {
+                    inherited.standby.extend(minor.parse().ok().zip(ublk::Device::from_record(&data)));
+                }
                 Some((kind, minor)) => {
                     if let (Ok(minor), Some(fd)) = (minor.parse(), fds.pop()) {
                         parts.entry(minor).or_default().insert(kind.to_owned(), (data, fd));
@@ -286,6 +291,12 @@ impl HandoverStore {
             }
             if let Some(frontends) = inherited.frontends.get_mut(&minor) {
                 frontends.nbd = kinds.remove("nbd");
+            }
+        }
+        // The previous worker ended in the middle of a promotion.
+        for minor in inherited.frontends.keys() {
+            if inherited.standby.remove(minor).is_some() {
+                self.remove(&format!("standby/{minor}"));
             }
         }
         inherited

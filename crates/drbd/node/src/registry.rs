@@ -8,6 +8,7 @@ mod recovery;
 mod removal;
 mod roles;
 mod shutdown;
+mod standby;
 mod takeover;
 mod upgrade;
 
@@ -22,7 +23,7 @@ use drbd_api::status::DeviceStatus;
 use drbd_engine::event::AdminCommand;
 
 use crate::event_log::EventLog;
-use crate::frontends::{DeviceKind, Frontends};
+use crate::frontends::{DeviceKind, FrontendContext, Frontends, Geometry, StandbyDevice};
 use crate::handover::{HandoverStore, ResourceRecord};
 use crate::resource_thread::{self, OpenDisk, Outcome, ThreadHandle};
 use crate::resync_groups::ResyncGroups;
@@ -55,6 +56,8 @@ fn refused(code: i32, detail: impl std::fmt::Display) -> Refusal {
 struct ResourceConfig {
     record: ResourceRecord,
     frontends: BTreeMap<u32, Frontends>,
+    /// No minor has both frontends and a standby device.
+    standby: BTreeMap<u32, StandbyDevice>,
     /// Minors whose meta-data showed at attach time that this node had been Primary without a peer.
     degraded: BTreeSet<u32>,
     /// Minors whose most recent backing device does not support discards.
@@ -66,6 +69,7 @@ impl ResourceConfig {
         Self {
             record,
             frontends: BTreeMap::new(),
+            standby: BTreeMap::new(),
             degraded: BTreeSet::new(),
             without_discard: BTreeSet::new(),
         }
@@ -79,6 +83,14 @@ impl ResourceConfig {
                 options.discard_zeroes_if_aligned && !self.without_discard.contains(&minor)
             }
             _ => true,
+        }
+    }
+
+    fn geometry(&self, device: &DeviceStatus) -> Geometry {
+        Geometry {
+            size_bytes: device.size_sectors * units::SECTOR_BYTES,
+            block_bytes: device.block_bytes,
+            discards: self.offers_discard(device.minor),
         }
     }
 }
@@ -157,14 +169,16 @@ impl Registry {
             Command::NewMinor { resource, minor, volume, is_implicit, alias } => {
                 self.new_minor(&resource, minor, volume, is_implicit, alias)
             }
-            Command::Attach { minor, .. } => self.attach(minor, command),
+            Command::Attach { minor, .. } => self.keeping_standby(&[minor], || self.attach(minor, command)),
             Command::Detach { minor, force } => self.detach(minor, force),
             Command::DiskOptions { minor, options } => self.disk_options(minor, options),
             Command::Connect { ref resource, .. } => self.connect(&resource.clone(), command),
             Command::NetOptions { resource, options } => self.net_options(&resource, options),
             Command::Disconnect { resource, force } => self.disconnect(&resource, force),
-            Command::Primary { minor, force } => self.primary(minor, force),
-            Command::Secondary { minor } => self.secondary(minor),
+            Command::Primary { minor, force } => {
+                self.keeping_standby(&[minor], || self.primary(minor, force))
+            }
+            Command::Secondary { minor } => self.keeping_standby(&[minor], || self.secondary(minor)),
             Command::PauseSync { minor } => {
                 self.execute_on_minor(minor, |volume| AdminCommand::PauseSync { volume, paused: true })
             }
@@ -236,6 +250,15 @@ impl Registry {
             .cloned()
             .ok_or_else(|| refused(code::MINOR_INVALID, "unknown minor"))?;
         Ok((self.find_resource(&resource)?, volume))
+    }
+
+    fn frontend_context<'a>(
+        &'a self,
+        thread: &'a ThreadHandle,
+        minor: u32,
+        volume: u16,
+    ) -> FrontendContext<'a> {
+        FrontendContext { run: &self.run, minor, volume, thread, handover: &self.handover }
     }
 
     fn execute_on_minor(&self, minor: u32, what: impl FnOnce(u16) -> AdminCommand) -> Outcome {

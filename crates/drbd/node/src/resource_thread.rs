@@ -35,6 +35,7 @@ use crate::report::Reporter;
 use crate::resync_groups::ResyncGroups;
 pub use commands::{OpenDisk, Outcome, Resizer, ThreadCommand, ThreadHandle, apply_size};
 use served_frontend::ServedFrontend;
+pub use served_frontend::ServiceMode;
 
 /// The keys under which file descriptors are registered with the event loop. The key of an event tells which
 /// descriptor is ready.

@@ -19,6 +19,6 @@ mod ublk_queue;
 pub use extent::Access;
 pub use fuse_file::{DiscardBlocker, FuseFile};
 pub use loop_device::{LoopDevice, LoopError, LoopResizer, ReleaseError};
-pub use node::{is_reserved_node, make_node, reserve_node};
+pub use node::{is_reserved_node, make_node, open_unnamed, reserve_node};
 pub use request::{Fault, Frontend, Op, Request, RequestId};
 pub use ublk_queue::{UblkQueue, UblkResizer};

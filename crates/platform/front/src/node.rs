@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{CWD, FileType, Mode};
 
+use crate::extent::Access;
 use crate::loop_device::{LoopError, failed};
 
 /// A device number that no driver can have, so opening a node with it fails with `ENXIO`.
@@ -33,6 +34,14 @@ pub fn make_node(node: &Path, device: u64) -> Result<(), LoopError> {
     let staged = StagedNode::beside(node)?;
     staged.make(device)?;
     staged.rename_to(node)
+}
+
+/// Opens the block device with the number `device` for reading, through a temporary node beside `node`.
+///
+/// # Errors
+/// As for [`reserve_node`], and from open(2).
+pub fn open_unnamed(node: &Path, device: u64) -> Result<File, LoopError> {
+    StagedNode::beside(node)?.open(FileType::BlockDevice, device, Access::ReadOnly)
 }
 
 /// Whether `node` was made by [`reserve_node`].
@@ -67,10 +76,11 @@ impl StagedNode {
             .map_err(|e| failed("make the device node", &self.0)(e.into()))
     }
 
-    /// Opens a character device by its number, because a container's /dev lacks the kernel's node.
-    pub(crate) fn open_character_device(self, device: u64) -> Result<File, LoopError> {
-        self.make_private(FileType::CharacterDevice, device)?;
-        File::options().read(true).write(true).open(&self.0).map_err(failed("open", &self.0))
+    /// Opens a device by its number, because a container's /dev lacks the kernel's node.
+    pub(crate) fn open(self, kind: FileType, device: u64, access: Access) -> Result<File, LoopError> {
+        self.make_private(kind, device)?;
+        let writes: bool = access == Access::ReadWrite;
+        File::options().read(true).write(writes).open(&self.0).map_err(failed("open", &self.0))
     }
 
     pub(crate) fn make(&self, device: u64) -> Result<(), LoopError> {

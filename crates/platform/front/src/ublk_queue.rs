@@ -9,11 +9,12 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use block::Buffer;
+use rustix::fs::FileType;
 use rustix::io::Errno;
 use ublk::{Device, Operation, Pages, Queue, Tag};
 
 use crate::batch::Batch;
-use crate::extent::{BadExtent, sectors};
+use crate::extent::{Access, BadExtent, sectors};
 use crate::inflight::InFlight;
 use crate::node::StagedNode;
 use crate::request::{Fault, Frontend, Op, Request, RequestId};
@@ -35,9 +36,9 @@ impl UblkQueue {
     pub fn open(device: Device, node: &Path) -> io::Result<Self> {
         let number: u64 = device.queue_number()?;
         let file: File = StagedNode::beside(node)
-            .and_then(|staged| staged.open_character_device(number))
+            .and_then(|staged| staged.open(FileType::CharacterDevice, number, Access::ReadWrite))
             .map_err(io::Error::other)?;
-        let size_bytes: Arc<AtomicU64> = Arc::new(device.size_bytes()?.into());
+        let size_bytes: Arc<AtomicU64> = Arc::new(device.geometry()?.size_bytes.into());
         Ok(Self { device, queue: Queue::new(file)?, size_bytes, in_flight: InFlight::new() })
     }
 

@@ -24,7 +24,7 @@ const DISCARD_BYTES_MAX: u32 = 1 << 30;
 const DISCARD_GRANULARITY_BYTES: u32 = 4096;
 
 /// The properties of a block device that its users see.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Geometry {
     pub size_bytes: u64,
     /// The logical block size.
@@ -173,8 +173,17 @@ impl Device {
         self.params().map(|params| rustix::fs::makedev(params.disk_major, params.disk_minor))
     }
 
-    pub fn size_bytes(self) -> io::Result<u64> {
-        self.params().map(|params| params.dev_sectors.saturating_mul(512))
+    pub fn geometry(self) -> io::Result<Geometry> {
+        self.params().map(|params| Geometry {
+            size_bytes: params.dev_sectors.saturating_mul(512),
+            block_bytes: 1_u32.unbounded_shl(params.logical_bs_shift.into()),
+            discards: params.types & abi::PARAM_DISCARD != 0,
+        })
+    }
+
+    /// Makes udev examine the block device again.
+    pub fn announce_change(self) -> io::Result<()> {
+        std::fs::write(format!("/sys/block/{}/uevent", self.name()), "change")
     }
 
     pub fn set_size(self, size_bytes: u64) -> io::Result<()> {

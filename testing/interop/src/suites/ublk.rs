@@ -39,6 +39,8 @@ const SCENARIOS: &[Scenario<Stage>] = &[
     Scenario { quick: true, ..scenario("data", |stage| stage.play("data")) },
     scenario("zero-copy", |stage| stage.play("zero_copy")),
     scenario("roles", |stage| stage.play("roles")),
+    scenario("secondary", |stage| stage.play("secondary")),
+    scenario("secondary-restarts", |stage| stage.play("secondary_restarts")),
     Scenario { quick: true, ..scenario("worker-restarts", |stage| stage.play("worker_restarts")) },
     scenario("daemon-lost", |stage| stage.play("daemon_lost")),
     scenario("io-errors", |stage| stage.play("io_errors")),

@@ -5,7 +5,7 @@ use std::io;
 
 const VARIABLE: &str = "LOCKSTEP_DRBD_FRONTEND";
 
-/// What a promotion makes /dev/drbdN from.
+/// What /dev/drbdN is made from.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum DeviceKind {
     Loop,
@@ -28,6 +28,11 @@ impl DeviceKind {
                 format!("{VARIABLE} is {name:?}; expected loop or ublk"),
             )),
         }
+    }
+
+    /// Whether a Secondary has a device too.
+    pub fn has_standby(self) -> bool {
+        self == Self::Ublk && ublk::check_support().is_ok()
     }
 
     /// Falls back to a loop device, because a failover must also succeed on a kernel without ublk.

@@ -7,8 +7,9 @@ use std::sync::Arc;
 
 use front::{Access, FuseFile, LoopDevice, LoopResizer};
 
-use super::{FrontendContext, Geometry, ServiceMode, device_number, mount_point};
+use super::{FrontendContext, Geometry, device_number, mount_point};
 use crate::device_names::DeviceNames;
+use crate::resource_thread::ServiceMode;
 
 fn serve_file(context: &FrontendContext<'_>, file: FuseFile, service: ServiceMode) -> io::Result<()> {
     context.handover.store(&format!("fuse/{}", context.minor), &file.handover_record(), &[file.descriptor()]);

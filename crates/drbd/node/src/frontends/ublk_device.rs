@@ -12,8 +12,9 @@ use front::{UblkQueue, UblkResizer};
 use rustix::io::Errno;
 use ublk::Device;
 
-use super::{FrontendContext, Geometry, ServiceMode, device_number, nbd_path, udev_path};
+use super::{FrontendContext, Geometry, device_number, nbd_path, udev_path};
 use crate::device_names::{DEV, DeviceNames};
+use crate::resource_thread::{Resizer, ServiceMode};
 
 /// How long the kernel may take to release a dead worker's queue.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -52,34 +53,60 @@ fn unless_gone(outcome: io::Result<()>) -> io::Result<()> {
         .or_else(|error| if Errno::from_io_error(&error) == Some(Errno::NODEV) { Ok(()) } else { Err(error) })
 }
 
-pub(super) fn open(context: &FrontendContext<'_>, geometry: Geometry) -> io::Result<Device> {
-    let FrontendContext { run, minor, handover, .. } = *context;
+/// Adds a device that has no block device yet.
+pub(super) fn add(context: &FrontendContext<'_>, geometry: Geometry) -> io::Result<Device> {
+    let FrontendContext { run, minor, .. } = *context;
     let device: Device = Device::add(geometry)?;
     std::fs::write(record_path(run, minor), device.record()).inspect_err(|_| drop(device.delete()))?;
     for (link, target) in links(run, minor, device) {
         let _ = std::fs::remove_file(&link);
         std::os::unix::fs::symlink(target, link)?;
     }
-    handover.store(&format!("ublk/{minor}"), device.record().as_bytes(), &[]);
-    serve(context, device, ServiceMode::Normal).map(|()| device)
+    Ok(device)
+}
+
+/// Records the device of a Primary for the next worker.
+pub(super) fn hand_over(context: &FrontendContext<'_>, device: Device) {
+    context.handover.store(&format!("ublk/{}", context.minor), device.record().as_bytes(), &[]);
+}
+
+pub(super) fn open(context: &FrontendContext<'_>, geometry: Geometry) -> io::Result<Device> {
+    let device: Device = add(context, geometry)?;
+    hand_over(context, device);
+    serve(context, device, ServiceMode::Normal)?;
+    make_node(context, device).map(|()| device)
+}
+
+pub(super) fn begin_recovery(device: Device, timeout: Duration) -> io::Result<()> {
+    retry_while_busy(timeout, || device.begin_recovery())
 }
 
 /// Returns the device's size in bytes.
 pub(super) fn resume(context: &FrontendContext<'_>, device: Device, service: ServiceMode) -> io::Result<u64> {
-    retry_while_busy(RELEASE_TIMEOUT, || device.begin_recovery())?;
+    begin_recovery(device, RELEASE_TIMEOUT)?;
     serve(context, device, service)?;
-    device.size_bytes()
+    make_node(context, device)?;
+    Ok(device.geometry()?.size_bytes)
 }
 
-fn serve(context: &FrontendContext<'_>, device: Device, service: ServiceMode) -> io::Result<()> {
-    let node: PathBuf = DeviceNames::new(Path::new(DEV), context.minor).node();
-    let queue: UblkQueue = UblkQueue::open(device, &node)?;
+/// Starts the block device, or ends its recovery.
+pub(super) fn serve(
+    context: &FrontendContext<'_>,
+    device: Device,
+    service: ServiceMode,
+) -> io::Result<Resizer> {
+    let queue: UblkQueue = UblkQueue::open(device, &context.node())?;
     let resizer: UblkResizer = queue.resizer();
     context.serve(device_number(context.minor), queue, service)?;
     device.start()?;
-    context.follow_size(Arc::new(move || unless_gone(resizer.update_size())));
-    let number: u64 = device.disk_number()?;
-    // A resumed device keeps its node, whose owner and mode the administrator may have changed.
+    let resizer: Resizer = Arc::new(move || unless_gone(resizer.update_size()));
+    context.follow_size(resizer.clone());
+    Ok(resizer)
+}
+
+pub(super) fn make_node(context: &FrontendContext<'_>, device: Device) -> io::Result<()> {
+    let (node, number): (PathBuf, u64) = (context.node(), device.disk_number()?);
+    // An existing node stays, because the administrator may have changed its owner and mode.
     if rustix::fs::stat(&node).is_ok_and(|found| found.st_rdev == number) {
         return Ok(());
     }

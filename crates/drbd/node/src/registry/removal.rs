@@ -4,18 +4,23 @@ use drbd_api::admin::StateChange;
 use drbd_engine::event::AdminCommand;
 use drbd_format::names::ConnectionState;
 
-use super::{Registry, code, execute, lock, refused};
+use super::{Registry, ResourceEntry, code, execute, lock, refused};
 use crate::resource_thread::{self, Outcome, ThreadHandle};
 
 impl Registry {
     pub(super) fn down(&self, resource: &str) -> Outcome {
-        let entry = self.find_resource(resource)?;
+        let entry: ResourceEntry = self.find_resource(resource)?;
+        let minors: Vec<u32> = lock(&entry.config).record.minors.keys().copied().collect();
+        self.keeping_standby(&minors, || self.take_down(resource, &entry))
+    }
+
+    fn take_down(&self, resource: &str, entry: &ResourceEntry) -> Outcome {
         entry.recovery.wait_until_done();
         {
             let mut config = lock(&entry.config);
             let minors: Vec<u32> = config.record.minors.keys().copied().collect();
-            for minor in minors {
-                self.demote(&entry, &mut config, minor)?;
+            for &minor in &minors {
+                self.demote(entry, &mut config, minor)?;
             }
             execute(&entry.thread, AdminCommand::Disconnect { force: false }, None)
                 .or_else(|_| execute(&entry.thread, AdminCommand::Disconnect { force: true }, None))?;
@@ -23,7 +28,12 @@ impl Registry {
             for volume in volumes {
                 execute(&entry.thread, AdminCommand::Detach { volume }, None)?;
             }
-            config.record.minors.keys().for_each(|&minor| config.record.names(minor).remove());
+            for minor in minors {
+                self.remove_standby(&entry.thread, &mut config, minor);
+                config.record.names(minor).remove();
+            }
+            // A command that waits for the lock must not give these minors a device again.
+            config.record.minors.clear();
         }
         self.unregister(resource);
         // The disks are closed only when the thread has exited.
@@ -45,6 +55,7 @@ impl Registry {
         {
             return Err(refused(code::MINOR_CONFIGURED, ""));
         }
+        self.remove_standby(&entry.thread, &mut config, minor);
         lock(&self.minors).remove(&minor);
         self.resync_groups.unregister(minor);
         config.record.names(minor).remove();

@@ -68,7 +68,9 @@ impl Registry {
         if outcome.is_ok() {
             config.record.primaries.remove(&minor);
             self.handover.store_resource(&config.record);
-        } else if let Err(error) = self.open_frontends(&entry.thread, config, minor) {
+        } else if !config.standby.contains_key(&minor)
+            && let Err(error) = self.open_frontends(&entry.thread, config, minor)
+        {
             tracing::error!(error = error.to_string(), "cannot reopen the device after a refused demotion");
         }
         outcome
@@ -86,21 +88,15 @@ impl Registry {
         if device.size_sectors == 0 || config.frontends.contains_key(&minor) {
             return Ok(());
         }
-        let geometry = Geometry {
-            size_bytes: device.size_sectors * units::SECTOR_BYTES,
-            block_bytes: device.block_bytes,
-            discards: config.offers_discard(minor),
-        };
-        let names: DeviceNames = config.record.names(minor);
-        let context = FrontendContext {
-            run: &self.run,
-            minor,
-            volume: device.volume,
-            thread,
-            handover: &self.handover,
-        };
-        let frontends = Frontends::open(&context, self.device_kind, geometry, &names)
-            .map_err(|error| OpenError::Frontends { minor, error })?;
+        let (geometry, names): (Geometry, DeviceNames) =
+            (config.geometry(&device), config.record.names(minor));
+        let context: FrontendContext<'_> = self.frontend_context(thread, minor, device.volume);
+        if config.standby.get(&minor).is_some_and(|standby| !standby.fits(geometry)) {
+            self.remove_standby(thread, config, minor);
+        }
+        let frontends =
+            Frontends::open(&context, self.device_kind, geometry, &names, config.standby.remove(&minor))
+                .map_err(|error| OpenError::Frontends { minor, error })?;
         config.frontends.insert(minor, frontends);
         Ok(())
     }
@@ -112,13 +108,7 @@ impl Registry {
         minor: u32,
         volume: u16,
     ) -> Result<(), Refusal> {
-        let context = FrontendContext {
-            run: &self.run,
-            minor,
-            volume,
-            thread: &entry.thread,
-            handover: &self.handover,
-        };
+        let context: FrontendContext<'_> = self.frontend_context(&entry.thread, minor, volume);
         // Without an UpToDate disk every flush fails, which must not prevent the demotion.
         let has_no_data =
             |device: DeviceStatus| ![device.disk, device.peer_disk].contains(&DiskState::UpToDate);

@@ -16,9 +16,9 @@ use drbd_engine::event::AdminCommand;
 
 use super::{Registry, ResourceConfig, ResourceEntry, device_status, execute, lock};
 use crate::backing;
-use crate::frontends::{self, Frontends, ServiceMode};
+use crate::frontends::{self, FrontendContext, Frontends};
 use crate::handover::{InheritedFrontends, InheritedState, ResourceRecord};
-use crate::resource_thread::{self, Outcome};
+use crate::resource_thread::{self, Outcome, ServiceMode};
 use crate::restart::RECOVERY_MAX;
 
 /// The longest time for which a new worker delays commands while it restores the previous worker's resources,
@@ -37,6 +37,7 @@ struct Takeover {
     entry: ResourceEntry,
     record: ResourceRecord,
     frontends: BTreeMap<u32, InheritedFrontends>,
+    standby: BTreeMap<u32, ublk::Device>,
     began: Instant,
 }
 
@@ -44,19 +45,23 @@ impl Registry {
     /// Restores the state that the previous worker stored with the supervisor. Slow steps continue in the
     /// background.
     pub fn take_over(self: &Arc<Self>, inherited: InheritedState) -> std::io::Result<()> {
-        let InheritedState { resources, mut frontends, leased_resources, .. } = inherited;
-        frontends::clear_leftovers(&self.run, &self.handover, |minor| frontends.contains_key(&minor));
+        let InheritedState { resources, mut frontends, mut standby, leased_resources, .. } = inherited;
+        frontends::clear_leftovers(&self.run, &self.handover, |minor| {
+            frontends.contains_key(&minor) || standby.contains_key(&minor)
+        });
         let mut takeovers: Vec<Takeover> = Vec::new();
         for record in resources {
             tracing::info!(resource = record.name, "taking over");
             let own: BTreeMap<u32, InheritedFrontends> =
                 frontends.extract_if(.., |minor, _| record.minors.contains_key(minor)).collect();
-            match self.restore(&record, &own) {
+            match self.restore(&record, |minor| own.contains_key(&minor) || standby.contains_key(&minor)) {
                 Ok(entry) => {
                     entry.requires_lease.store(leased_resources.contains(&record.name), Relaxed);
                     entry.recovery.begin(record.primaries.iter().chain(own.keys()).copied().collect());
                     let (registry, began) = (Arc::clone(self), Instant::now());
-                    takeovers.push(Takeover { registry, entry, record, frontends: own, began });
+                    let standby: BTreeMap<u32, ublk::Device> =
+                        standby.extract_if(.., |minor, _| record.minors.contains_key(minor)).collect();
+                    takeovers.push(Takeover { registry, entry, record, frontends: own, standby, began });
                 }
                 Err(refusal) => {
                     log_failure(&record.name, &refusal);
@@ -67,6 +72,7 @@ impl Registry {
         for (minor, lost) in frontends {
             lost.abandon(|| frontends::clear(&self.run, minor, &self.handover));
         }
+        standby.into_keys().for_each(|minor| frontends::clear(&self.run, minor, &self.handover));
         let (running, all_finished) = channel::<()>();
         for takeover in takeovers {
             let running = running.clone();
@@ -84,13 +90,13 @@ impl Registry {
     fn restore(
         &self,
         record: &ResourceRecord,
-        fronts: &BTreeMap<u32, InheritedFrontends>,
+        has_device: impl Fn(u32) -> bool,
     ) -> Result<ResourceEntry, Refusal> {
         let entry: ResourceEntry = self.start(record.clone())?;
         lock(&self.resources).insert(record.name.clone(), entry.clone());
         for (&minor, &(volume, _)) in &record.minors {
             self.add_volume(&entry, &record.name, minor, volume)?;
-            if fronts.contains_key(&minor) {
+            if has_device(minor) {
                 record.names(minor).link();
             } else {
                 record.names(minor).reserve();
@@ -106,6 +112,7 @@ fn log_failure(resource: &str, refusal: &Refusal) {
 
 impl Takeover {
     fn run(mut self) {
+        self.registry.resume_standby(&self.entry, &self.standby);
         self.attach_disks();
         if self.entry.requires_lease.load(Relaxed) {
             // The write lease may have expired meanwhile, so block writes until the cluster renews it.
@@ -117,6 +124,7 @@ impl Takeover {
                 if self.frontends.contains_key(&minor) {
                     self.fail(minor, volume);
                 }
+                self.registry.open_standby(minor);
             } else if !self.needs_peer(minor) && self.promote(minor, volume) {
                 self.serve(minor, volume);
             } else {
@@ -223,8 +231,7 @@ impl Takeover {
 
     fn resume(&mut self, config: &mut ResourceConfig, minor: u32, volume: u16, service: ServiceMode) {
         let Some(inherited) = self.frontends.remove(&minor) else { return };
-        let Registry { run, handover, .. } = &*self.registry;
-        let context = frontends::FrontendContext { run, minor, volume, thread: &self.entry.thread, handover };
+        let context: FrontendContext<'_> = self.registry.frontend_context(&self.entry.thread, minor, volume);
         let block_bytes: u32 = device_status(context.thread, minor).map_or(512, |device| device.block_bytes);
         match Frontends::resume(&context, block_bytes, config.offers_discard(minor), inherited, service) {
             Ok(resumed) => drop(config.frontends.insert(minor, resumed)),

@@ -14,7 +14,7 @@ use drbd_engine::handlers::HandlerRun;
 use drbd_format::meta::Layout;
 use front::Frontend;
 
-use super::{ResourceThread, ServedFrontend, VolumeDisks, key};
+use super::{ResourceThread, ServedFrontend, ServiceMode, VolumeDisks, key};
 use crate::cpu_mask;
 use crate::event_log::EventLog;
 use crate::reactor::Disk;
@@ -61,9 +61,12 @@ pub enum ThreadCommand {
         /// Identifies the frontend in a later `RemoveFrontend`.
         number: u32,
         front: Box<dyn Frontend + Send>,
+        service: ServiceMode,
         /// Receives a message once the resource's thread has started to take I/O requests from `front`.
         reply: Sender<()>,
     },
+    /// Makes a failing frontend pass its requests to the engine. Replies only if the frontend exists.
+    StartService { number: u32, reply: Sender<()> },
     /// Registers the object that updates a volume's block device whenever the volume is resized.
     SetResizer { volume: u16, resizer: Resizer },
     /// Stops serving a frontend. Replies with the frontend once its requests in flight have completed.
@@ -177,7 +180,7 @@ impl ResourceThread {
             ThreadCommand::SetResizer { volume, resizer } => {
                 self.driver.ports.resizers.insert(volume, resizer);
             }
-            ThreadCommand::AddFrontend { volume, number, mut front, reply } => {
+            ThreadCommand::AddFrontend { volume, number, mut front, service, reply } => {
                 // The size may have changed since the frontend was created, possibly by a previous worker.
                 let status = self.driver.engine.status();
                 let sectors =
@@ -190,6 +193,7 @@ impl ResourceThread {
                     volume,
                     key::FRONTEND | u64::from(number),
                     front,
+                    service,
                     &mut ports.reactor,
                 ) {
                     Ok(served) => {
@@ -200,6 +204,12 @@ impl ResourceThread {
                     Err(error) => {
                         tracing::error!(%error, "cannot watch a device's frontend; it is not served")
                     }
+                }
+            }
+            ThreadCommand::StartService { number, reply } => {
+                if let Some(served) = self.driver.ports.frontends.get_mut(&number) {
+                    served.start_service();
+                    let _ = reply.send(());
                 }
             }
             ThreadCommand::RemoveFrontend { number, reply } => {

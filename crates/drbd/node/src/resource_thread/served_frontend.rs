@@ -18,6 +18,15 @@ const PAUSE_MAX: Duration = Duration::from_millis(100);
 
 type Boxed = Box<dyn Frontend + Send>;
 
+/// What becomes of a frontend's requests.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum ServiceMode {
+    /// They go to the engine.
+    Normal,
+    /// Each fails with an I/O error.
+    Failing,
+}
+
 #[derive(Clone, Copy, Eq, PartialEq)]
 enum Intake {
     Open,
@@ -30,6 +39,7 @@ pub(super) struct ServedFrontend {
     volume: u16,
     key: u64,
     front: Boxed,
+    service: ServiceMode,
     intake: Intake,
     in_flight: usize,
     in_flight_bytes: u64,
@@ -44,12 +54,19 @@ pub(super) struct ServedFrontend {
 
 impl ServedFrontend {
     /// Has the reactor watch `front` under `key`.
-    pub fn new(volume: u16, key: u64, front: Boxed, reactor: &mut Reactor) -> io::Result<Self> {
+    pub fn new(
+        volume: u16,
+        key: u64,
+        front: Boxed,
+        service: ServiceMode,
+        reactor: &mut Reactor,
+    ) -> io::Result<Self> {
         reactor.watch(key, front.as_fd(), Interest::READ)?;
         Ok(Self {
             volume,
             key,
             front,
+            service,
             intake: Intake::Open,
             in_flight: 0,
             in_flight_bytes: 0,
@@ -65,10 +82,18 @@ impl ServedFrontend {
         self.volume
     }
 
+    /// Passes all further requests to the engine.
+    pub fn start_service(&mut self) {
+        self.service = ServiceMode::Normal;
+    }
+
     pub fn poll(&mut self, reactor: &mut Reactor) -> io::Result<Vec<Request>> {
         let mut requests: Vec<Request> = Vec::new();
         if self.intake == Intake::Open {
             self.front.poll(&mut requests)?;
+            if self.service == ServiceMode::Failing {
+                requests.drain(..).for_each(|request| self.front.complete(request.id, Err(Fault::Io)));
+            }
             self.in_flight += requests.len();
             self.in_flight_bytes += requests.iter().map(Request::buffer_bytes).sum::<u64>();
             if self.in_flight_bytes >= IN_FLIGHT_BYTES_MAX && reactor.unwatch(self.front.as_fd()).is_ok() {
@@ -183,10 +208,20 @@ mod tests {
     }
 
     #[test]
+    fn a_failing_frontend_passes_on_no_request_until_its_service_starts() {
+        let reactor = &mut Reactor::new().unwrap();
+        let front = Box::new(Endless(eventfd(1, EventfdFlags::CLOEXEC).unwrap()));
+        let mut served = ServedFrontend::new(0, 0, front, ServiceMode::Failing, reactor).unwrap();
+        assert!(served.poll(reactor).unwrap().is_empty());
+        served.start_service();
+        assert_eq!((served.poll(reactor).unwrap().len(), served.in_flight), (1, 1));
+    }
+
+    #[test]
     fn the_intake_pauses_at_the_limit_until_a_completion_or_the_timeout() {
         let reactor = &mut Reactor::new().unwrap();
         let front = Box::new(Endless(eventfd(1, EventfdFlags::CLOEXEC).unwrap()));
-        let served = &mut ServedFrontend::new(0, 0, front, reactor).unwrap();
+        let served = &mut ServedFrontend::new(0, 0, front, ServiceMode::Normal, reactor).unwrap();
         let mut taken = |served: &mut ServedFrontend| {
             served.end_turn(reactor);
             (0..100).map(|_| served.poll(reactor).unwrap().len()).sum::<usize>()

@@ -23,7 +23,7 @@ pub(super) enum WorkerError {
         "FUSE over io_uring is unsupported or disabled in this kernel (/sys/module/fuse/parameters/enable_uring, kernel.io_uring_disabled)"
     )]
     NoIoUring,
-    #[error("the device is write-protected; mount it with `-o ro`")]
+    #[error("the device is write-protected; mount it with `-o ro`, or promote it if it is a DRBD Secondary")]
     WriteProtected,
     #[error("{0}")]
     FileSystem(#[from] gfs2_fs::Error),

@@ -103,11 +103,85 @@ roles() {
     exec 3<&-
     echo cached >/dev/drbd0
     drbdadm secondary r0
-    [ -b /dev/drbd0 ]
-    fails read_block
-    ls /sys/class/ublk-char/ /run/lockstep/drbd | fails grep -E '^(ublk|drbd0|minor-)'
+    refuses_io
     drbdadm primary r0
     [ "$(head -n 1 /dev/drbd0)" = cached ]
+
+    # An open device does not keep a Secondary up.
+    drbdadm secondary r0
+    exec 3</dev/drbd0
+    drbdadm down r0 3<&-
+    exec 3<&-
+    await '[ -z "$(ls /sys/class/ublk-char)" ]'
+    ls /dev /run/lockstep/drbd | fails grep -E '^(ublk[bc]|drbd0|minor-)'
+    drbdadm up r0
+    refuses_io
+    in_sync
+    drbdadm primary r0
+}
+
+# The state of a Secondary's device.
+refuses_io() {
+    kernel_name | grep ^ublkb
+    [ "$(blockdev --getsize64 /dev/drbd0)" -gt 0 ]
+    fails read_block
+    fails head -c 1 /dev/drbd0
+    fails write_block
+    fails dd if=/dev/zero of=/dev/drbd0 bs=4k count=1
+    fails blkdiscard --force /dev/drbd0
+}
+
+# Changes whenever the kernel makes a disk.
+disk_sequence() { cat "/sys/block/$(kernel_name)/diskseq"; }
+
+secondary() {
+    mkfs.ext4 -q -F /dev/drbd0
+    drbdadm secondary r0
+    fails mount /dev/drbd0 /mnt
+    lockstep mount.gfs2 /dev/drbd0 /mnt 2>&1 | grep Secondary
+    drbdsetup new-resource upper
+    drbdsetup new-minor upper 10 0
+    drbdsetup attach 10 /dev/drbd0 /dev/drbd0 internal 2>&1 | grep 'Read-only'
+    drbdsetup down upper
+    udevadm test "/sys/block/$(kernel_name)" 2>&1 | fails grep SYSTEMD_ALIAS=
+    before=$(disk_sequence)
+    drbdadm secondary r0
+    chmod 604 /dev/drbd0
+
+    # The promotion must not write what a Secondary's page cache has taken.
+    blockdev --setrw /dev/drbd0
+    exec 3<>/dev/drbd0
+    dd if=/dev/zero bs=4k count=1 >&3
+    drbdadm primary r0 3<&-
+    exec 3<&-
+    e2fsck -fn /dev/drbd0
+    [ "$(disk_sequence) $(stat -c %a /dev/drbd0)" = "$before 604" ]
+    udev
+
+    drbdadm secondary r0
+    # A promotion replaces a device that has other properties.
+    drbdsetup disk-options 0 --discard-zeroes-if-aligned=no
+    drbdadm primary r0
+    [ "$(cat "/sys/block/$(kernel_name)/queue/discard_max_bytes")" = 0 ]
+    write_block
+    drbdadm down r0
+    rejoin
+}
+
+secondary_restarts() {
+    drbdadm secondary r0
+    before=$(disk_sequence)
+    for restart in 'kill -9 $old' 'lockstep drbd upgrade'; do
+        old=$(worker)
+        eval "$restart"
+        await '[ "$(worker || echo $old)" != $old ]'
+        in_sync
+        refuses_io
+    done
+    drbdadm primary r0
+    kill -9 "$(worker)"
+    write_block
+    [ "$(disk_sequence)" = "$before" ]
 }
 
 worker_restarts() {
@@ -185,9 +259,9 @@ udev() {
 }
 
 fallback() {
-    drbdadm secondary r0
+    drbdadm down r0
     await 'rmmod ublk_drv'
-    drbdadm primary r0
+    rejoin
     kernel_name | grep ^loop
     grep 'ublk is not available.*ublk_drv' $LOG
     write_block
