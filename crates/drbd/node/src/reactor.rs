@@ -5,6 +5,7 @@
 //! otherwise. Zeroing and discards always use a thread pool.
 
 mod disk;
+mod fixed_buffers;
 #[cfg(test)]
 mod tests;
 mod uring;
@@ -27,6 +28,7 @@ use units::SectorRange;
 use crate::driver::{DiskOp, DiskToken};
 pub use disk::Disk;
 use disk::Transfer;
+use fixed_buffers::ZERO_COPY_SLOTS;
 use uring::Uring;
 use zero_copy::{Progress, ZeroCopyRead};
 
@@ -190,7 +192,9 @@ impl Reactor {
         range: SectorRange,
         pages: ublk::Pages,
     ) -> bool {
-        if self.uring.is_none() || range.bytes() < zero_copy::BYTES_MIN {
+        // The index of the read's entry is also its slot in the table of fixed buffers.
+        let has_slot: bool = self.free.unwrap_or(self.entries.len()) < ZERO_COPY_SLOTS.into();
+        if self.uring.is_none() || !has_slot || range.bytes() < zero_copy::BYTES_MIN {
             return false;
         }
         let index: usize = self.insert(Entry::ZeroCopy {
@@ -204,17 +208,16 @@ impl Reactor {
 
     fn issue(&mut self, index: usize) {
         if let (Entry::ZeroCopy { disk, read, .. }, Some(uring)) = (&self.entries[index], &mut self.uring) {
-            // The kernel refuses a slot beyond the table.
-            return uring.queue(index, read.command(disk.as_fd(), u16::try_from(index).unwrap_or(u16::MAX)));
+            return uring.queue(index, read.command(disk.as_fd(), index as u16));
         }
         let Entry::Disk { disk, op, done_bytes, .. } = &mut self.entries[index] else { return };
         let ended = || {
             let results: ResultSender = self.results.clone();
             move |result| results.send((index, result))
         };
-        let mut transfer = |call: Transfer| match &mut self.uring {
+        let mut transfer = |call: Transfer, buffer: Option<&Buffer>| match &mut self.uring {
             Some(uring) => {
-                uring.transfer(index, disk.as_fd(), call);
+                uring.transfer(index, disk.as_fd(), call, buffer);
                 Ok(())
             }
             None => disk.transfer(call, ended()),
@@ -222,14 +225,17 @@ impl Reactor {
         let queued: io::Result<()> = match op {
             DiskOp::Read { offset, buffer } => {
                 let (rest, offset) = (&mut buffer[*done_bytes..], *offset + *done_bytes as u64);
-                transfer(Transfer::Read { into: rest.as_mut_ptr(), len: rest.len(), offset })
+                transfer(Transfer::Read { into: rest.as_mut_ptr(), len: rest.len(), offset }, Some(buffer))
             }
             DiskOp::Write { offset, data, fua } => {
                 let (rest, offset) = (&data.bytes()[*done_bytes..], *offset + *done_bytes as u64);
                 let flags = if *fua { libc::RWF_DSYNC } else { 0 };
-                transfer(Transfer::Write { from: rest.as_ptr(), len: rest.len(), offset, flags })
+                transfer(
+                    Transfer::Write { from: rest.as_ptr(), len: rest.len(), offset, flags },
+                    Some(&data.buffer),
+                )
             }
-            DiskOp::Flush => transfer(Transfer::Flush),
+            DiskOp::Flush => transfer(Transfer::Flush, None),
             DiskOp::Zero { offset, len, may_unmap } => {
                 disk.zero(*offset..*offset + *len, *may_unmap, ended())
             }

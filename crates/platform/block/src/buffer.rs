@@ -1,13 +1,10 @@
 //! Page-aligned buffers that carry a request's data from the frontend to the disk and the network without
 //! copying.
-//!
-//! Dropped buffers are kept for reuse, because the page faults of fresh memory cost three times as much as a
-//! copy. All threads share one pool, so its size does not depend on their number.
 
-use std::alloc::{Layout, alloc_zeroed, dealloc, handle_alloc_error};
+use std::mem::ManuallyDrop;
 use std::ops::{Deref, DerefMut};
-use std::ptr::NonNull;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use crate::buffer_pool::Allocation;
 
 /// Alignment of a buffer's first byte, sufficient for direct I/O on any disk.
 pub const ALIGNMENT_BYTES: usize = 4096;
@@ -16,58 +13,29 @@ pub const ALIGNMENT_BYTES: usize = 4096;
 /// which then is aligned without a copy.
 pub const HEADROOM_BYTES: usize = 4096;
 
-/// The capacities of the I/O buffers that are pooled for reuse. A larger buffer is allocated anew each time.
-const CLASS_BYTES: [usize; 4] = [4 << 10, 32 << 10, 256 << 10, 1 << 20];
-
-/// Maximum number of free buffers in each size class.
-const CLASS_POOLED_MAX: [usize; 4] = [1024, 256, 64, 96];
-
-/// The memory of a dropped buffer.
-struct Unused(NonNull<u8>);
-
-// SAFETY: nothing else refers to the memory.
-unsafe impl Send for Unused {}
-
-fn pool(class: usize) -> MutexGuard<'static, Vec<Unused>> {
-    static POOLS: [Mutex<Vec<Unused>>; CLASS_BYTES.len()] = [const { Mutex::new(Vec::new()) }; _];
-    POOLS[class].lock().unwrap_or_else(PoisonError::into_inner)
+/// The payload memory of a buffer that is never freed, and can therefore stay registered with the kernel.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct PermanentMemory {
+    /// Identifies the memory. It is below [`PERMANENT_BUFFERS`](crate::PERMANENT_BUFFERS).
+    pub number: u16,
+    pub start: *mut u8,
+    pub len: usize,
 }
 
 /// An owned, page-aligned byte buffer with headroom in front. A new buffer may contain data from an earlier
 /// use.
 pub struct Buffer {
-    base: NonNull<u8>,
-    capacity: usize,
+    memory: ManuallyDrop<Allocation>,
     len: usize,
 }
 
-// SAFETY: a Buffer owns its memory exclusively.
-unsafe impl Send for Buffer {}
 // SAFETY: shared access only reads.
 unsafe impl Sync for Buffer {}
-
-fn class_of(len: usize) -> Option<usize> {
-    CLASS_BYTES.iter().position(|&c| len <= c)
-}
-
-fn layout(capacity: usize) -> Layout {
-    Layout::from_size_align(HEADROOM_BYTES + capacity, ALIGNMENT_BYTES)
-        .expect("buffer size is bounded by the caller")
-}
 
 impl Buffer {
     /// A buffer of `len` bytes whose content is unspecified but initialised.
     pub fn new(len: usize) -> Self {
-        let class = class_of(len);
-        if let Some(Unused(base)) = class.and_then(|class| pool(class).pop()) {
-            return Self { base, capacity: CLASS_BYTES[class.unwrap_or_default()], len };
-        }
-        let capacity = class.map_or(len.next_multiple_of(ALIGNMENT_BYTES), |c| CLASS_BYTES[c]);
-        let layout = layout(capacity);
-        // SAFETY: the layout's size is not zero (it includes the headroom).
-        let memory = unsafe { alloc_zeroed(layout) };
-        let Some(base) = NonNull::new(memory) else { handle_alloc_error(layout) };
-        Self { base, capacity, len }
+        Self { memory: ManuallyDrop::new(Allocation::take(len)), len }
     }
 
     /// A buffer of `len` zero bytes.
@@ -86,7 +54,17 @@ impl Buffer {
 
     /// The largest length that `set_len` accepts.
     pub fn capacity(&self) -> usize {
-        self.capacity
+        self.memory.capacity
+    }
+
+    /// The whole capacity, if this is one of the large buffers that the pool keeps for ever.
+    pub fn permanent_memory(&self) -> Option<PermanentMemory> {
+        let Allocation { base, capacity, number } = *self.memory;
+        Some(PermanentMemory {
+            number: number?,
+            start: base.as_ptr().wrapping_add(HEADROOM_BYTES),
+            len: capacity,
+        })
     }
 
     /// Changes the length; bytes that become visible have unspecified (initialised) content.
@@ -94,7 +72,11 @@ impl Buffer {
     /// # Panics
     /// If `len` is beyond the capacity.
     pub fn set_len(&mut self, len: usize) {
-        assert!(len <= self.capacity, "length {len} beyond the buffer's capacity {}", self.capacity);
+        assert!(
+            len <= self.memory.capacity,
+            "length {len} beyond the buffer's capacity {}",
+            self.memory.capacity
+        );
         self.len = len;
     }
 
@@ -106,8 +88,8 @@ impl Buffer {
         assert!(headroom <= HEADROOM_BYTES);
         // SAFETY: the range lies inside the allocation, which is initialised.
         unsafe {
-            let start = self.base.as_ptr().add(HEADROOM_BYTES - headroom);
-            std::slice::from_raw_parts(start, headroom + self.capacity)
+            let start = self.memory.base.as_ptr().add(HEADROOM_BYTES - headroom);
+            std::slice::from_raw_parts(start, headroom + self.memory.capacity)
         }
     }
 
@@ -120,8 +102,8 @@ impl Buffer {
         assert!(headroom <= HEADROOM_BYTES);
         // SAFETY: the range lies inside the allocation, which is initialised and exclusively ours.
         unsafe {
-            let start = self.base.as_ptr().add(HEADROOM_BYTES - headroom);
-            std::slice::from_raw_parts_mut(start, headroom + self.capacity)
+            let start = self.memory.base.as_ptr().add(HEADROOM_BYTES - headroom);
+            std::slice::from_raw_parts_mut(start, headroom + self.memory.capacity)
         }
     }
 }
@@ -130,14 +112,14 @@ impl Deref for Buffer {
     type Target = [u8];
     fn deref(&self) -> &[u8] {
         // SAFETY: payload starts after the headroom; len <= capacity; the memory is initialised.
-        unsafe { std::slice::from_raw_parts(self.base.as_ptr().add(HEADROOM_BYTES), self.len) }
+        unsafe { std::slice::from_raw_parts(self.memory.base.as_ptr().add(HEADROOM_BYTES), self.len) }
     }
 }
 
 impl DerefMut for Buffer {
     fn deref_mut(&mut self) -> &mut [u8] {
         // SAFETY: as in `deref`, and `&mut self` makes the access exclusive.
-        unsafe { std::slice::from_raw_parts_mut(self.base.as_ptr().add(HEADROOM_BYTES), self.len) }
+        unsafe { std::slice::from_raw_parts_mut(self.memory.base.as_ptr().add(HEADROOM_BYTES), self.len) }
     }
 }
 
@@ -149,14 +131,8 @@ impl std::fmt::Debug for Buffer {
 
 impl Drop for Buffer {
     fn drop(&mut self) {
-        if let Some(class) = class_of(self.capacity) {
-            let mut pool: MutexGuard<'_, Vec<Unused>> = pool(class);
-            if pool.len() < CLASS_POOLED_MAX[class] {
-                return pool.push(Unused(self.base));
-            }
-        }
-        // SAFETY: allocated in `new` with this layout, and no other reference to it exists.
-        unsafe { dealloc(self.base.as_ptr(), layout(self.capacity)) }
+        // SAFETY: the field is not used again.
+        unsafe { ManuallyDrop::take(&mut self.memory) }.release();
     }
 }
 
@@ -165,6 +141,18 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::Buffer;
+
+    #[test]
+    fn a_number_names_the_same_memory_after_the_pool_has_overflowed() {
+        let permanent = || {
+            let buffers: Vec<Buffer> = (0..200).map(|_| Buffer::new(256 << 10)).collect();
+            let memory = buffers.iter().filter_map(Buffer::permanent_memory);
+            memory.map(|memory| (memory.number, memory.start)).collect::<BTreeSet<_>>()
+        };
+        let first = permanent();
+        assert!(first.iter().map(|(number, _)| *number).eq(0..32));
+        assert_eq!(permanent(), first);
+    }
 
     #[test]
     fn a_thread_that_exits_leaves_its_buffers_to_the_next() {

@@ -8,11 +8,13 @@
 //! same time are not ordered.
 
 mod buffer;
+mod buffer_pool;
 mod device;
 pub mod loop_ioctl;
 pub mod mountinfo;
 mod topology;
 
-pub use buffer::{ALIGNMENT_BYTES, Buffer, HEADROOM_BYTES};
+pub use buffer::{ALIGNMENT_BYTES, Buffer, HEADROOM_BYTES, PermanentMemory};
+pub use buffer_pool::PERMANENT_BUFFERS;
 pub use device::{Device, FileDevice};
 pub use topology::{Topology, is_read_only, set_read_only};

@@ -65,6 +65,28 @@ fn more_operations_than_submission_queue_entries() {
     }
 }
 
+/// More buffers than the pool keeps, so that registered, pooled and fresh ones all take part.
+#[test]
+fn large_transfers_move_the_bytes_of_their_own_buffers() {
+    const BYTES: usize = 128 << 10;
+    const SKIPPED: usize = 512;
+    for mut ring in reactors() {
+        let disk = Rc::new(Disk::new(tempfile::tempfile().unwrap().into()));
+        for round in 0..2 {
+            let bytes = |number: usize| vec![(number + round) as u8; BYTES];
+            let writes = (0..100).map(|number| {
+                let buffer = Rc::new(Buffer::copy_of(&[vec![0xff; SKIPPED], bytes(number)].concat()));
+                let data = Chunk { buffer, offset: SKIPPED, len: BYTES };
+                DiskOp::Write { offset: (number * BYTES) as u64, data, fua: number == 0 }
+            });
+            assert_eq!(run(&mut ring, &disk, writes.collect()), vec![Ok(None); 100]);
+            let read = |number| DiskOp::Read { offset: (number * BYTES) as u64, buffer: Buffer::new(BYTES) };
+            let outcomes = run(&mut ring, &disk, (0..100).map(read).collect());
+            assert!(outcomes.into_iter().eq((0..100).map(|number| Ok(Some(bytes(number))))));
+        }
+    }
+}
+
 #[test]
 fn wait_returns_on_readiness_or_timeout() {
     for mut ring in reactors() {

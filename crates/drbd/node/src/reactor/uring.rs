@@ -5,10 +5,12 @@ use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd};
 use std::time::Duration;
 
+use block::Buffer;
 use io_uring::{IoUring, opcode, squeue, types};
 
 use super::CallResult;
 use super::disk::Transfer;
+use super::fixed_buffers::FixedBuffers;
 
 /// Size of the io_uring submission queue. Operations that do not fit wait in the process until there is room.
 const ENTRIES: u32 = 256;
@@ -17,15 +19,13 @@ const ENTRIES: u32 = 256;
 /// a disk transfer.
 const WATCH: u64 = u64::MAX;
 
-/// The size of the table of fixed buffers.
-const BUFFER_SLOTS: u32 = 512;
-
 /// Copying this much to a socket takes far longer than a system call.
 const LARGE_BYTES: usize = 128 << 10;
 
 /// An io_uring that only its creating thread may submit to.
 pub struct Uring {
     uring: IoUring,
+    fixed_buffers: FixedBuffers,
     backlog: VecDeque<squeue::Entry>,
     queued_write_bytes: usize,
     is_watching: bool,
@@ -40,24 +40,33 @@ impl Uring {
         let uring = IoUring::builder().setup_single_issuer().setup_defer_taskrun().build(ENTRIES)?;
         // A system call filter may allow io_uring_setup(2) and refuse io_uring_enter(2).
         uring.submit()?;
-        // Without the table, registering a buffer fails, and the data is copied.
-        let _ = uring.submitter().register_buffers_sparse(BUFFER_SLOTS);
-        Ok(Self { uring, backlog: VecDeque::new(), queued_write_bytes: 0, is_watching: false })
+        let fixed_buffers: FixedBuffers = FixedBuffers::new(&uring.submitter());
+        Ok(Self { uring, fixed_buffers, backlog: VecDeque::new(), queued_write_bytes: 0, is_watching: false })
     }
 
     /// Queues a read, write or flush of `file` for io_uring. `file` must stay open until `wait` returns the
-    /// result under `index`.
-    pub fn transfer(&mut self, index: usize, file: BorrowedFd<'_>, call: Transfer) {
+    /// result under `index`. `buffer` contains the memory of the call.
+    pub fn transfer(&mut self, index: usize, file: BorrowedFd<'_>, call: Transfer, buffer: Option<&Buffer>) {
         let fd = types::Fd(file.as_raw_fd());
-        let sqe: squeue::Entry = match call {
-            Transfer::Read { into, len, offset } => {
+        let slot: Option<u16> =
+            buffer.and_then(|buffer| self.fixed_buffers.slot_of(&self.uring.submitter(), buffer));
+        if let Transfer::Write { len, .. } = call {
+            self.queued_write_bytes += len;
+        }
+        let sqe: squeue::Entry = match (call, slot) {
+            (Transfer::Read { into, len, offset }, None) => {
                 opcode::Read::new(fd, into, len as u32).offset(offset).build()
             }
-            Transfer::Write { from, len, offset, flags } => {
-                self.queued_write_bytes += len;
+            (Transfer::Read { into, len, offset }, Some(slot)) => {
+                opcode::ReadFixed::new(fd, into, len as u32, slot).offset(offset).build()
+            }
+            (Transfer::Write { from, len, offset, flags }, None) => {
                 opcode::Write::new(fd, from, len as u32).offset(offset).rw_flags(flags).build()
             }
-            Transfer::Flush => opcode::Fsync::new(fd).flags(types::FsyncFlags::DATASYNC).build(),
+            (Transfer::Write { from, len, offset, flags }, Some(slot)) => {
+                opcode::WriteFixed::new(fd, from, len as u32, slot).offset(offset).rw_flags(flags).build()
+            }
+            (Transfer::Flush, _) => opcode::Fsync::new(fd).flags(types::FsyncFlags::DATASYNC).build(),
         };
         self.queue(index, sqe);
     }
