@@ -8,10 +8,11 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use fuse::abi::{
-    Attr, AttrOut, EntryOut, FATTR_SIZE, FallocateIn, InitFlags, ROOT_ID, ReadIn, StatfsOut, WriteOut,
+use fuse::abi::{Attr, AttrOut, EntryOut, FATTR_SIZE, FallocateIn, InitFlags, ROOT_ID, ReadIn, StatfsOut};
+use fuse::{
+    Directory, Entry, InitOptions, Message, Mount, MountFlags, Operation, Received, Session, Unique,
+    WriteReplies,
 };
-use fuse::{Directory, Entry, InitOptions, Message, Mount, MountFlags, Operation, Received, Session, Unique};
 use rustix::io::Errno;
 use units::SECTOR_BYTES;
 
@@ -73,6 +74,7 @@ pub struct FuseFile {
     size_bytes: u64,
     access: Access,
     in_flight: InFlight<(Unique, PendingReply)>,
+    write_replies: WriteReplies,
     /// Cloned into each [`DiscardBlocker`]; the reference count shows whether one exists.
     discard_blockers: Arc<()>,
 }
@@ -126,6 +128,7 @@ impl FuseFile {
             size_bytes,
             access,
             in_flight: InFlight::new(),
+            write_replies: WriteReplies::default(),
             discard_blockers: Arc::default(),
         })
     }
@@ -303,6 +306,12 @@ impl FuseFile {
         }
     }
 
+    fn log_if_unsent(&self, sent: io::Result<()>) {
+        if let Err(why) = sent {
+            tracing::error!(file = %self.path().display(), %why, "cannot send a FUSE reply to the kernel");
+        }
+    }
+
     /// Replies to an operation that is not device I/O.
     fn reply_directly(&self, unique: Unique, node: u64, operation: &Operation<'_>) -> io::Result<()> {
         let session = &self.session;
@@ -394,16 +403,17 @@ impl Frontend for FuseFile {
         let sent = match (outcome, pending) {
             (Err(fault), _) => self.session.reply_error(unique, fault.into()),
             (Ok(_), PendingReply::Empty) => self.session.reply(unique, &[]),
-            (Ok(_), PendingReply::Write { bytes }) => {
-                self.session.reply_structure(unique, &WriteOut { size: bytes, padding: 0 })
-            }
+            (Ok(_), PendingReply::Write { bytes }) => return self.write_replies.push(unique, bytes),
             (Ok(Some(buffer)), PendingReply::Read { bytes }) if buffer.len() >= bytes => {
                 self.session.reply(unique, &buffer[..bytes])
             }
             (Ok(_), PendingReply::Read { .. }) => self.session.reply_error(unique, Errno::IO),
         };
-        if let Err(why) = sent {
-            tracing::error!(file = %self.path().display(), %why, "cannot send a FUSE reply to the kernel");
-        }
+        self.log_if_unsent(sent);
+    }
+
+    fn send_replies(&mut self) {
+        let sent: io::Result<()> = self.write_replies.send(self.session.transport());
+        self.log_if_unsent(sent);
     }
 }

@@ -100,4 +100,4 @@ pub use ring::{Pages, Ring};
 pub use rustix::io::Errno;
 pub use rustix::mount::MountFlags;
 pub use server::Server;
-pub use session::{InitOptions, Message, Negotiated, Received, Session, WRITE_HEADROOM_BYTES};
+pub use session::{InitOptions, Message, Negotiated, Received, Session, WRITE_HEADROOM_BYTES, WriteReplies};

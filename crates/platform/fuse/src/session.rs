@@ -3,6 +3,7 @@
 mod message;
 mod negotiation;
 mod outgoing;
+mod write_replies;
 
 use std::io::{self, IoSlice, IoSliceMut};
 use std::os::fd::{AsFd, BorrowedFd};
@@ -16,6 +17,7 @@ pub use message::Message;
 use negotiation::MAX_WRITE_BYTES_MAX;
 pub use negotiation::{InitOptions, Negotiated};
 pub(crate) use outgoing::{answer, send};
+pub use write_replies::WriteReplies;
 
 use crate::abi::InitFlags;
 use crate::device::{Device, Transport};

@@ -7,7 +7,7 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::PathBuf;
 
 use fuse::abi::InitFlags;
-use fuse::{Device, Negotiated, Session};
+use fuse::{Device, Negotiated, Session, WriteReplies};
 use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 
@@ -80,6 +80,7 @@ pub(super) fn decode(fd: OwnedFd, record: &[u8]) -> io::Result<FuseFile> {
         size_bytes: head.size_bytes.get(),
         access: if head.read_only.get() == 0 { Access::ReadWrite } else { Access::ReadOnly },
         in_flight: InFlight::new(),
+        write_replies: WriteReplies::default(),
         discard_blockers: Default::default(),
     })
 }

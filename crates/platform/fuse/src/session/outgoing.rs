@@ -35,10 +35,13 @@ pub fn answer(
     unique: Unique,
     outcome: Result<&[IoSlice<'_>], Errno>,
 ) -> io::Result<()> {
-    let sent = match outcome {
+    unless_abandoned(match outcome {
         Ok(parts) => send(transport, unique.0, 0, parts),
         Err(error) => send(transport, unique.0, -error.raw_os_error(), &[]),
-    };
+    })
+}
+
+pub fn unless_abandoned(sent: io::Result<()>) -> io::Result<()> {
     match sent {
         Err(e) if matches!(Errno::from_io_error(&e), Some(Errno::NOENT | Errno::NODEV)) => Ok(()),
         sent => sent,
