@@ -1,6 +1,7 @@
 //! The thread of one resource: a single event loop for its frontends, engine, disks and peer connection.
 
 mod commands;
+mod input_clock;
 mod lent_pages;
 mod network;
 mod ports;
@@ -21,7 +22,6 @@ use drbd_engine::Resource;
 use drbd_engine::event::{CommandId, Event, IoFault, IoRequestId, SocketOptions};
 use drbd_format::wire::{PROTOCOL_MAX, PROTOCOL_MIN};
 use front::RequestId;
-use os::clock::boottime_ns;
 use rustc_hash::FxHashMap;
 use rustix::event::{EventfdFlags, eventfd};
 use socket2::Socket;
@@ -34,6 +34,7 @@ use crate::reactor::{Completion, Disk, Interest, Reactor};
 use crate::report::Reporter;
 use crate::resync_groups::ResyncGroups;
 pub use commands::{OpenDisk, Outcome, Resizer, ThreadCommand, ThreadHandle, apply_size};
+use input_clock::InputClock;
 use served_frontend::ServedFrontend;
 pub use served_frontend::ServiceMode;
 
@@ -76,9 +77,7 @@ impl ConnectAttempt {
 /// Performs one DRBD resource's I/O on real disks, sockets and block device frontends. The simulation has its
 /// own implementation of [`Ports`].
 struct SystemPorts {
-    /// The time at which the resource's thread started, on `CLOCK_BOOTTIME`. That clock keeps running while
-    /// the machine is suspended, so a write lease expires during a suspend.
-    started_ns: u64,
+    clock: InputClock,
     reactor: Reactor,
     disks: FxHashMap<u16, VolumeDisks>,
     sockets: BTreeMap<u64, PeerSocket>,
@@ -178,7 +177,7 @@ impl ResourceThread {
     ) -> Self {
         let wake = Arc::clone(&handle.wake);
         let ports = SystemPorts {
-            started_ns: boottime_ns(),
+            clock: InputClock::start(),
             reactor,
             disks: FxHashMap::default(),
             sockets: BTreeMap::new(),
@@ -232,6 +231,7 @@ impl ResourceThread {
                 logging::flush();
                 std::process::abort();
             }
+            self.driver.ports.clock.input_received();
             for completion in completions.drain(..) {
                 match completion {
                     Completion::Disk { token, outcome } => {

@@ -8,7 +8,6 @@ use std::sync::mpsc::{Sender, channel};
 
 use drbd_api::admin::Refusal;
 use drbd_api::status::ResourceStatus;
-use drbd_engine::Instant;
 use drbd_engine::event::{AdminCommand, CommandId, Event};
 use drbd_engine::handlers::HandlerRun;
 use drbd_format::meta::Layout;
@@ -133,6 +132,7 @@ impl ResourceThread {
     pub(super) fn take_commands(&mut self) {
         let _ = rustix::io::read(&*self.wake, &mut [0; 8]);
         while let Ok(command) = self.commands.try_recv() {
+            self.driver.ports.clock.input_received();
             self.handle_command(command);
         }
     }
@@ -228,7 +228,7 @@ impl ResourceThread {
             }
             ThreadCommand::WriteLease(until_ns) => {
                 let until_ns = until_ns.filter(|_| self.driver.engine.waits_for_fencing());
-                let until = until_ns.map(|until| Instant(until.saturating_sub(self.driver.ports.started_ns)));
+                let until = until_ns.map(|until| self.driver.ports.clock.instant_at(until));
                 self.driver.handle(Event::WriteLease { until });
             }
             ThreadCommand::Status(reply) => {

@@ -52,6 +52,7 @@ impl ResourceThread {
 
     fn socket_closed(&mut self, id: u64) {
         self.driver.ports.sockets.remove(&id);
+        self.driver.ports.clock.input_received();
         self.driver.socket_closed(SocketId(id));
     }
 
@@ -121,6 +122,7 @@ impl ResourceThread {
             return;
         }
         let ports = &mut self.driver.ports;
+        ports.clock.input_received();
         ports.socket_counter += 1;
         let id = ports.socket_counter;
         // An outgoing socket is still registered from its connection attempt.
@@ -171,9 +173,11 @@ impl ResourceThread {
     pub(super) fn read_socket(&mut self, id: u64) {
         let mut left = READ_BYTES_PER_TURN;
         while left > 0 {
-            let read = |ports: &mut SystemPorts, space: &mut [u8]| match ports.sockets.get_mut(&id) {
-                Some(socket) => socket.read(space),
-                None => Err(io::ErrorKind::NotConnected.into()),
+            let read = |ports: &mut SystemPorts, space: &mut [u8]| {
+                let read: io::Result<usize> =
+                    ports.sockets.get_mut(&id).ok_or(io::ErrorKind::NotConnected)?.read(space);
+                ports.clock.input_received();
+                read
             };
             match self.driver.receive(SocketId(id), read) {
                 Ok(None) => return,

@@ -10,7 +10,6 @@ use drbd_engine::handlers::{Handler, HandlerCall, Subject};
 use drbd_engine::resync_after::ResyncActivity;
 use drbd_format::meta::DiskSizes;
 use front::Fault;
-use os::clock::boottime_ns;
 use units::SectorRange;
 
 use super::commands::{Outcome, apply_size};
@@ -21,7 +20,7 @@ use crate::reactor::{Disk, Interest};
 
 impl Ports for SystemPorts {
     fn now(&self) -> Instant {
-        Instant(boottime_ns() - self.started_ns)
+        self.clock.now()
     }
 
     fn submit_disk_op(&mut self, volume: u16, area: Area, token: DiskToken, op: DiskOp) {

@@ -3,7 +3,7 @@
 use drbd_engine::event::{Event, IoRequest, IoRequestId};
 use front::{Op, Request};
 
-use super::{RequestOrigin, ResourceThread};
+use super::{RequestOrigin, ResourceThread, SystemPorts};
 
 impl ResourceThread {
     pub(super) fn poll_frontend(&mut self, number: u32) {
@@ -20,6 +20,7 @@ impl ResourceThread {
                 return;
             }
         };
+        ports.clock.input_received();
         for request in requests {
             let buffer_bytes: u64 = request.buffer_bytes();
             let Request { id, op, payload } = request;
@@ -42,8 +43,9 @@ impl ResourceThread {
     /// Sends the replies to the application requests that completed in this iteration of the event loop, in
     /// one batch for each frontend (the server that exposes a DRBD device to applications).
     pub(super) fn send_replies(&mut self) {
-        for served in self.driver.ports.frontends.values_mut() {
-            served.end_turn(&mut self.driver.ports.reactor);
+        let ports: &mut SystemPorts = &mut self.driver.ports;
+        for served in ports.frontends.values_mut() {
+            served.end_turn(&mut ports.reactor, ports.clock.now());
         }
     }
 

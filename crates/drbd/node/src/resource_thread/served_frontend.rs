@@ -46,7 +46,7 @@ pub(super) struct ServedFrontend {
     completed: u64,
     /// The integral of `in_flight` up to `counted_until`, which is the sum of the requests' latencies.
     request_time: Duration,
-    counted_until: Instant,
+    counted_until: drbd_engine::Instant,
     /// `in_flight` at that time.
     counted: usize,
     removal_reply: Option<Sender<Option<Boxed>>>,
@@ -72,7 +72,7 @@ impl ServedFrontend {
             in_flight_bytes: 0,
             completed: 0,
             request_time: Duration::ZERO,
-            counted_until: Instant::now(),
+            counted_until: drbd_engine::Instant(0),
             counted: 0,
             removal_reply: None,
         })
@@ -110,10 +110,8 @@ impl ServedFrontend {
         self.front.complete(id, outcome);
     }
 
-    /// Runs once a turn, because reading the clock can be a system call.
-    fn count_time(&mut self) {
-        let now: Instant = Instant::now();
-        self.request_time += (now - self.counted_until) * self.counted as u32;
+    fn count_time(&mut self, now: drbd_engine::Instant) {
+        self.request_time += now.since(self.counted_until) * self.counted as u32;
         (self.counted_until, self.counted) = (now, self.in_flight);
     }
 
@@ -131,11 +129,9 @@ impl ServedFrontend {
     }
 
     /// Sends the replies, and ends a pause if that is due.
-    pub fn end_turn(&mut self, reactor: &mut Reactor) {
+    pub fn end_turn(&mut self, reactor: &mut Reactor, now: drbd_engine::Instant) {
         self.front.send_replies();
-        if self.counted != self.in_flight {
-            self.count_time();
-        }
+        self.count_time(now);
         if self.pause_left().is_some_and(|left| left.is_zero() || self.in_flight_bytes < IN_FLIGHT_BYTES_MAX)
         {
             let watched: io::Result<()> = reactor.watch(self.key, self.front.as_fd(), Interest::READ);
@@ -223,7 +219,7 @@ mod tests {
         let front = Box::new(Endless(eventfd(1, EventfdFlags::CLOEXEC).unwrap()));
         let served = &mut ServedFrontend::new(0, 0, front, ServiceMode::Normal, reactor).unwrap();
         let mut taken = |served: &mut ServedFrontend| {
-            served.end_turn(reactor);
+            served.end_turn(reactor, drbd_engine::Instant(0));
             (0..100).map(|_| served.poll(reactor).unwrap().len()).sum::<usize>()
         };
         assert_eq!(taken(served), 16);
