@@ -12,6 +12,7 @@ pub(crate) mod gate;
 mod run;
 pub(crate) mod state;
 
+use std::cell::OnceCell;
 use std::ops::Range;
 
 use gfs2_format::dinode::Timestamp;
@@ -51,8 +52,7 @@ enum Undo {
 /// becomes part of the journal's running transaction, which commits many attempts at once.
 pub(crate) struct Transaction<'a> {
     pub core: &'a mut Core,
-    /// The timestamp for all changes that this file system operation makes.
-    pub now: Timestamp,
+    now: OnceCell<Timestamp>,
     writes: Vec<DataWrite>,
     /// The new data blocks that stay in memory until the commit.
     buffered_blocks: Vec<u64>,
@@ -64,11 +64,15 @@ pub(crate) struct Transaction<'a> {
 }
 
 impl Transaction<'_> {
+    /// The timestamp for all changes of this attempt. Most attempts need none, and reading the clock can be a system call.
+    pub fn now(&self) -> Timestamp {
+        *self.now.get_or_init(crate::clock::now)
+    }
+
     /// Runs `operation` once. If it fails, or its changes cannot be admitted to the journal, rolls them all
     /// back.
     fn attempt<T>(
         core: &mut Core,
-        now: Timestamp,
         payload: &[u8],
         operation: impl FnOnce(&mut Transaction<'_>) -> Attempt<T>,
     ) -> Attempt<Completed<T>> {
@@ -76,7 +80,7 @@ impl Transaction<'_> {
         let statfs: Statfs = core.statfs;
         let mut tx = Transaction {
             core: &mut *core,
-            now,
+            now: OnceCell::new(),
             writes: Vec::new(),
             buffered_blocks: Vec::new(),
             attempt,

@@ -143,7 +143,7 @@ impl Transaction<'_> {
             self.charge(before.uid.get(), before.gid.get(), -blocks)?;
             self.charge(uid, gid, blocks)?;
         }
-        let now = self.now;
+        let now = self.now();
         let (dinode, _) = self.modify_dinode(ino)?;
         if let Some(mode) = changes.mode {
             dinode.mode = U32::new(dinode.mode.get() & !0o7777 | mode & 0o7777);
@@ -166,7 +166,7 @@ impl Transaction<'_> {
     /// was updated.
     pub fn update_atime(&mut self, ino: u64, is_strict: bool) -> Attempt<bool> {
         let before = self.copy_of_dinode(ino)?;
-        let (last, now) = (before.atime(), self.now);
+        let (last, now) = (before.atime(), self.now());
         let is_due = is_strict
             || last <= before.mtime()
             || last <= before.ctime()
@@ -189,7 +189,7 @@ impl Transaction<'_> {
         if changes_journaling && before.file_type() != Some(FileType::Regular) {
             return Err(Abort::Refused(Errno::OPNOTSUPP));
         }
-        let now = self.now;
+        let now = self.now();
         let (dinode, _) = self.modify_dinode(ino)?;
         dinode.flags = U32::new(flags.0);
         dinode.set_ctime(now);

@@ -99,7 +99,7 @@ impl Transaction<'_> {
     /// # Errors
     /// ENOSPC.
     pub fn add_entry(&mut self, dir: u64, new: &NewEntry<'_>) -> Attempt<()> {
-        let now = self.now;
+        let now = self.now();
         loop {
             if let Some((addr, kind, at)) = self.find_space(dir, new)? {
                 directory::insert(&mut self.modify(addr, kind)?[entries_offset(kind)..], at, new);
@@ -131,7 +131,7 @@ impl Transaction<'_> {
             found.previous,
         );
         self.adjust_leaf_count(found.addr, kind, -1)?;
-        let now = self.now;
+        let now = self.now();
         let (dinode, _) = self.modify_dinode(dir)?;
         dinode.entries = U32::new(dinode.entries.get().saturating_sub(1));
         dinode.set_mtime(now);
@@ -154,7 +154,7 @@ impl Transaction<'_> {
             inum,
             file_kind,
         );
-        let now = self.now;
+        let now = self.now();
         let (dinode, _) = self.modify_dinode(dir)?;
         dinode.set_mtime(now);
         dinode.set_ctime(now);

@@ -100,7 +100,7 @@ impl Transaction<'_> {
         let dinode = self.regular_dinode(ino)?;
         let end = offset.checked_add(payload.len() as u64).filter(|end| *end <= SIZE_MAX);
         let end = end.ok_or(Abort::Refused(Errno::FBIG))?;
-        let now = self.now;
+        let now = self.now();
         if dinode.is_stuffed() && end <= self.core.geometry.stuffed_bytes_max as u64 {
             let (_, content) = self.modify_dinode(ino)?;
             content[offset as usize..end as usize].copy_from_slice(payload);
@@ -201,7 +201,7 @@ impl Transaction<'_> {
     /// and `end_truncate`.
     pub fn resize(&mut self, ino: u64, new: u64) -> Attempt<()> {
         let dinode = self.regular_dinode(ino)?;
-        let (old, now) = (dinode.size.get(), self.now);
+        let (old, now) = (dinode.size.get(), self.now());
         if dinode.flags().contains(Flags::IMMUTABLE) || dinode.flags().contains(Flags::APPEND_ONLY) {
             return Err(Abort::Refused(Errno::PERM));
         }
@@ -307,7 +307,7 @@ impl Transaction<'_> {
             self.unstuff(ino)?;
             self.allocate_range(ino, range.start..end, None, dinode.flags().contains(Flags::JDATA))?;
         }
-        let now = self.now;
+        let now = self.now();
         let (dinode, _) = self.modify_dinode(ino)?;
         if !keeps_size {
             dinode.size = U64::new(dinode.size.get().max(end));
@@ -319,7 +319,7 @@ impl Transaction<'_> {
     /// Zeroes the partial blocks at both ends of `range`. Returns the logical blocks between them, which the
     /// caller must free.
     pub fn begin_punch_hole(&mut self, ino: u64, range: Range<u64>) -> Attempt<Range<u64>> {
-        let (dinode, now, size) = (self.regular_dinode(ino)?, self.now, self.block_bytes());
+        let (dinode, now, size) = (self.regular_dinode(ino)?, self.now(), self.block_bytes());
         if dinode.flags().contains(Flags::IMMUTABLE) || dinode.flags().contains(Flags::APPEND_ONLY) {
             return Err(Abort::Refused(Errno::PERM));
         }

@@ -115,7 +115,7 @@ impl Transaction<'_> {
         parent: &Dinode,
         new: &NewInode<'_>,
     ) -> Attempt<()> {
-        let (now, is_directory) = (self.now, kind == FileType::Directory);
+        let (now, is_directory) = (self.now(), kind == FileType::Directory);
         let stuffed = self.core.geometry.stuffed_bytes_max as u64;
         let inherited =
             parent.flags().0 & (Flags::SYSTEM.0 | if is_directory { Flags::INHERIT_JDATA.0 } else { 0 });
@@ -157,7 +157,7 @@ impl Transaction<'_> {
 
     /// Adjusts an inode's link count, updates its ctime, and returns the new count.
     fn add_links(&mut self, ino: u64, change: i32) -> Attempt<u32> {
-        let now = self.now;
+        let now = self.now();
         let (dinode, _) = self.modify_dinode(ino)?;
         let links = dinode.nlink.get().checked_add_signed(change).ok_or(Abort::Refused(Errno::MLINK))?;
         dinode.nlink = U32::new(links);

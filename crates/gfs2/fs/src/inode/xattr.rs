@@ -116,7 +116,7 @@ impl Transaction<'_> {
     }
 
     fn touch_ctime(&mut self, ino: u64) -> Attempt<()> {
-        let now = self.now;
+        let now = self.now();
         let (dinode, _) = self.modify_dinode(ino)?;
         if dinode.flags().contains(Flags::IMMUTABLE) || dinode.flags().contains(Flags::APPEND_ONLY) {
             return Err(Abort::Refused(Errno::PERM));

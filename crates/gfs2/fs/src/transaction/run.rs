@@ -10,7 +10,6 @@ use threads::{Instant, MutexGuard};
 use super::data_write::{DataWrite, WriteSource};
 use super::state::Core;
 use super::{Completed, Transaction};
-use crate::clock::now;
 use crate::error::{Abort, Attempt, Error};
 use crate::file_system::FileSystem;
 use crate::glock::name::{LockMode, RequiredGlocks};
@@ -47,7 +46,7 @@ impl FileSystem {
         loop {
             let mut core = self.core()?;
             let is_first = core.log.as_ref().is_some_and(|log| !log.is_dirty());
-            match Transaction::attempt(&mut core, now(), payload, &mut operation) {
+            match Transaction::attempt(&mut core, payload, &mut operation) {
                 Ok(Completed { value, writes, record }) => {
                     self.hold_reply_glocks(&mut core);
                     let generation = core.log.as_ref().map_or(0, Log::generation);

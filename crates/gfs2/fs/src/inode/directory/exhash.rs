@@ -68,7 +68,7 @@ impl Transaction<'_> {
     /// Updates a leaf's entry count and timestamp. Does nothing for a stuffed directory.
     pub(super) fn adjust_leaf_count(&mut self, addr: u64, kind: BlockKind, change: i16) -> Attempt<()> {
         if kind == BlockKind::Leaf {
-            let now = self.now;
+            let now = self.now();
             let leaf = self.leaf_mut(addr)?;
             leaf.entries = U16::new(leaf.entries.get().saturating_add_signed(change));
             (leaf.time_s, leaf.time_ns) = (U64::new(now.s as u64), U32::new(now.ns));
