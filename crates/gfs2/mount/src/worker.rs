@@ -294,7 +294,12 @@ fn serve(request: &MountRequest, caller: &str) -> Result<(), WorkerError> {
 /// Returns the lock table name if the superblock or the options select `lock_dlm`.
 fn lock_table(request: &MountRequest) -> Result<Option<String>, WorkerError> {
     let device = FileDevice::open(&request.device, false).map_err(system("cannot open the device"))?;
-    let own = gfs2_fs::lock_table(&device)?.or_else(|| request.is_shared.then(String::new));
+    let own: Option<String> = match gfs2_fs::lock_table(&device) {
+        Err(OpenError::Damaged(gfs2_fs::Error::Disk(why))) if device.is_read_only().unwrap_or(false) => {
+            return Err(WorkerError::Unreadable(why));
+        }
+        table => table?.or_else(|| request.is_shared.then(String::new)),
+    };
     // With `lock_nolock`, ignore `locktable=`: the superblock's name is the one that other nodes use.
     Ok(own.map(|own| request.lock_table.clone().filter(|_| !request.options.is_nolock).unwrap_or(own)))
 }

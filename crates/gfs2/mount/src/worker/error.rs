@@ -23,8 +23,10 @@ pub(super) enum WorkerError {
         "FUSE over io_uring is unsupported or disabled in this kernel (/sys/module/fuse/parameters/enable_uring, kernel.io_uring_disabled)"
     )]
     NoIoUring,
-    #[error("the device is write-protected; mount it with `-o ro`, or promote it if it is a DRBD Secondary")]
+    #[error("the device is write-protected; mount it with `-o ro`")]
     WriteProtected,
+    #[error("cannot read the read-only device: {0}; if it is a DRBD Secondary, promote it")]
+    Unreadable(io::Error),
     #[error("{0}")]
     FileSystem(#[from] gfs2_fs::Error),
     #[error("{step}: {source}")]
