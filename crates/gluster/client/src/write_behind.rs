@@ -34,7 +34,7 @@ pub(crate) use replay::replay;
 pub use store::{Buffer, BufferStore, inodes_to_reclaim};
 use walks::Walks;
 
-/// How long a change waits for others to be merged with. A recall waits about twice as long for the kernel anyway.
+/// How long a deferring mount's change waits for others to be merged with. A recall waits about twice as long for the kernel anyway.
 const DELAY: Duration = Duration::from_millis(10);
 
 /// The set-ID bits, which a brick may clear, and the sticky bit, which marks a migration.
@@ -49,6 +49,9 @@ pub(crate) struct WriteBehind {
     store: Arc<dyn BufferStore>,
     spawner: Spawner,
     is_enabled: bool,
+    /// Changes of attributes are buffered too, and all changes linger. Otherwise a write is sent as soon as the earlier
+    /// ones are answered, like with upstream's `trickling-writes`, because the mount never learns of a syncfs(2).
+    defers: bool,
     state: Mutex<State>,
     walks: Mutex<Walks>,
 }
@@ -81,6 +84,7 @@ impl WriteBehind {
             store,
             spawner,
             is_enabled,
+            defers: defers_after.is_some(),
             state: Mutex::default(),
             walks: Walks::new(defers_after).into(),
         })
@@ -175,7 +179,8 @@ impl WriteBehind {
         changes: &SetAttributes,
     ) -> Option<Iatt> {
         let is_writer: bool = inode.handles().iter().any(|handle| handle.writer.pid() == Some(caller.pid));
-        if inode.is_directory()
+        if !self.defers
+            || inode.is_directory()
             || changes.mode.is_some_and(|mode| mode & SPECIAL_MODE_BITS != 0)
             || !(is_writer || self.follow_walk(caller.pid, &inode.gfid))
             || self.with_queue(&inode.gfid, |queue| queue.is_full()) == Some(true)
@@ -230,7 +235,7 @@ impl WriteBehind {
         let mut overdue: usize = 0;
         loop {
             let due: Option<oneshot::Receiver<()>> = self.with_queue(gfid, Queue::until_due).flatten();
-            if let Some(due) = due.filter(|_| overdue == 0)
+            if let Some(due) = due.filter(|_| self.defers && overdue == 0)
                 && let Either::Right(_) = select(due, self.volume.transport().sleep(DELAY)).await
             {
                 overdue = self.with_queue(gfid, |queue| queue.len()).unwrap_or_default();

@@ -13,6 +13,9 @@ use crate::handler::Options;
 use crate::management::PORT;
 use crate::volfile::Overrides;
 
+/// The default of `defer-entries-after`.
+const BURST_LENGTH: u32 = 16;
+
 /// The command line of `mount.glusterfs`.
 pub fn command_line() -> clap::Command {
     let source = "SERVER[,SERVER...]:/VOLUME[/SUBDIRECTORY], or the absolute path of a volfile";
@@ -59,8 +62,8 @@ pub struct MountRequest {
     pub overrides: Overrides,
     /// `cache-size`: the memory limit for leased names and attributes. 0 disables leases.
     pub cache_bytes: usize,
-    /// `defer-entries-after`.
-    pub burst_length: u32,
+    /// `defer-entries` or `defer-entries-after`.
+    pub burst_length: Option<u32>,
     /// `copy-threads`.
     pub copy_threads: usize,
     /// `io_uring`.
@@ -125,7 +128,7 @@ impl MountRequest {
             is_squash_exempt: false,
             is_dry,
             cache_bytes: 64 << 20,
-            burst_length: 16,
+            burst_length: None,
             copy_threads: std::thread::available_parallelism().map_or(0, |cores| (cores.get() - 1).min(4)),
             over_io_uring: false,
             background_requests: 64,
@@ -159,9 +162,10 @@ impl MountRequest {
         }
     }
 
-    /// The number of changes of names in a row that wait for the bricks. With `dirsync` or `sync`, all do.
+    /// The number of changes of names in a row that wait for the bricks. `None` if all do, as `dirsync` and `sync`
+    /// demand.
     pub fn defers_after(&self) -> Option<u32> {
-        (!self.flags.intersects(MountFlags::DIRSYNC | MountFlags::SYNCHRONOUS)).then_some(self.burst_length)
+        self.burst_length.filter(|_| !self.flags.intersects(MountFlags::DIRSYNC | MountFlags::SYNCHRONOUS))
     }
 
     fn apply(&mut self, setting: Setting) {
@@ -175,7 +179,8 @@ impl MountRequest {
             Setting::CacheBytes(bytes) => self.cache_bytes = bytes,
             Setting::Capabilities(is_on) => self.options.has_capabilities = is_on,
             Setting::CongestionThreshold(count) => self.congestion_threshold = Some(count),
-            Setting::DeferEntriesAfter(count) => self.burst_length = count,
+            Setting::DeferEntries => self.burst_length = self.burst_length.or(Some(BURST_LENGTH)),
+            Setting::DeferEntriesAfter(count) => self.burst_length = Some(count),
             Setting::CopyThreads(count) => self.copy_threads = count.into(),
             Setting::DeferConnect => self.defers_connect = true,
             Setting::DirectIo(is_on) => self.options.direct_io = is_on,
@@ -222,6 +227,20 @@ mod tests {
         assert_eq!(read(&["/etc/glusterfs/v.vol", "/srv"]).unwrap().servers, [""; 0]);
         assert!(request.flags.contains(MountFlags::RDONLY | MountFlags::NOATIME));
         assert_eq!(request.options.attribute_timeout, Duration::from_millis(500));
+    }
+
+    #[test]
+    fn changes_of_names_are_deferred_only_on_request() {
+        for (options, expected) in [
+            ("defaults", None),
+            ("defer-entries", Some(16)),
+            ("defer-entries-after=3", Some(3)),
+            ("defer-entries-after=3,defer-entries", Some(3)),
+            ("defer-entries,dirsync", None),
+        ] {
+            let request = read(&["a:/v", "/srv", "-o", options]).unwrap();
+            assert_eq!((request.defers_after(), request.mistakes.len()), (expected, 0), "{options}");
+        }
     }
 
     #[test]

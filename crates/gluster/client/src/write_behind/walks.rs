@@ -77,7 +77,7 @@ impl Walks {
 
 impl WriteBehind {
     pub fn note_seen(&self, attributes: &Iatt) {
-        if self.is_enabled && kind(attributes.mode) == FILE {
+        if self.is_enabled && self.defers && kind(attributes.mode) == FILE {
             locked(&self.walks).add(attributes.gfid);
         }
     }

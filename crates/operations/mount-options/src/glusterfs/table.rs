@@ -149,8 +149,15 @@ pub static TABLE: Table<Setting> = Table::new(&[
         |_| own(Setting::OverIoUring),
     ),
     Row::implemented(
+        "defer-entries",
+        "Let a run of changes of names or attributes return before the bricks have them. They are lost if the client \
+         loses power, even after syncfs(2). After an outage beyond network.ping-timeout, two clients may both have \
+         succeeded in creating one name",
+        |_| own(Setting::DeferEntries),
+    ),
+    Row::implemented(
         "defer-entries-after=NUMBER",
-        "Changes of names or attributes in a row after which a thread's further ones are asynchronous (default 16)",
+        "Like defer-entries, with its risks, and sets how many changes in a row still wait for the bricks (default 16)",
         |value| own(Setting::DeferEntriesAfter(value.parse().map_err(|_| "a number of changes")?)),
     ),
     // Release 0.1.0 accepted any value.

@@ -33,7 +33,7 @@ def check_buffered_file(path):
     assert (found.st_size, found.st_mode, found.st_mtime, path.read_text()) == (13, 0o100640, 7, 'sent buffered'), (path, found)
 
 def buffered_changes_are_visible():
-    a = mount('a')
+    a = mount('a', 'defer-entries')
     for number, reader in enumerate(20 * [a, mount('b'), mount_real('real')]):
         fd = buffered_file(a / f'{number}/f')
         check_buffered_file(reader / f'{number}/f')
@@ -41,7 +41,7 @@ def buffered_changes_are_visible():
 
 def buffers_outlive_the_daemon():
     """Another mount waits for the successor, which replays the changes."""
-    a, b = mount('a'), mount('b')
+    a, b = mount('a', 'defer-entries'), mount('b')
     for number in range(8):
         worker = daemon(a)
         fd = buffered_file(a / f'{number}/f', number % 2 * os.O_APPEND)
