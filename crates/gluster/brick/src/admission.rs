@@ -1,6 +1,7 @@
 //! Rejects requests that volume options forbid regardless of file permissions: `read-only`, `worm`,
 //! `worm-file-level`, `storage.reserve` and `trash`.
 
+use gluster_format::deferral;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{
     ActiveLock, Attributes, Checksum, Created, Entry, EntryPlus, LeaseOf, Linked, Listing, LockRange,
@@ -48,7 +49,8 @@ impl Brick {
         self.reserve.is_reached().then_some(Errno::NOSPC)
     }
 
-    /// Whether the request may allocate disk space. Internal operations are exempt.
+    /// Whether the request may allocate disk space. Internal operations are exempt, and so are those that
+    /// a mount has already acknowledged.
     fn allocates_space(&self, call: &Call<'_>, request: &Request<'_>) -> bool {
         let xdata = match request {
             Request::MkNod(r) => &r.xdata,
@@ -64,7 +66,7 @@ impl Brick {
             Request::ZeroFill(r) if !self.has_blocks(call, r.fd, r.offset, r.size) => &r.xdata,
             _ => return false,
         };
-        !xdata.contains(INTERNAL_FOP)
+        !xdata.contains(INTERNAL_FOP) && !xdata.contains(deferral::KEY)
     }
 
     /// Whether the open file has no holes and already covers the range.

@@ -36,6 +36,9 @@ impl Brick {
         if !self.is_writer(call.client.id, parent) {
             return Some(error_response(request, Errno::NOTCONN));
         }
+        if matches!(request, Request::Create(_) | Request::MkDir(_)) {
+            self.recall_writers_unless_ample();
+        }
         let reply: Vec<u8> = match request {
             Request::Create(it) => encode_reply(self.create_filled(call, it)),
             Request::MkDir(it) => encode_reply(self.ensure_directory(call, it, gfid)),

@@ -3,7 +3,7 @@
 //! Invariants:
 //! - An inode is changed only while no other client holds a lease on it, and locked only while it is not
 //!   delegated to another client.
-//! - An inode is read only while no other client has a write delegation for it.
+//! - An inode is read only while no other client has a write delegation for it, unless that client has stalled.
 //! - A lease is granted before the brick reads anything that the client may cache under it.
 //! - No application sees a holder's change of names or attributes while that holder's kernel may still show
 //!   the old state.
@@ -138,15 +138,39 @@ impl Brick {
         (response, statement)
     }
 
-    /// Advances the lease clock by [`TICK`]. Returns the upcalls to send and the clients to disconnect for
-    /// ignoring a recall.
+    /// Advances the lease clock by [`TICK`]. Returns the upcalls to send, and the clients to disconnect because an
+    /// administrator has cleared their write delegations.
     pub fn tick(&self) -> (Vec<Upcall>, Vec<ClientId>) {
         let mut table = self.leases.table();
-        (table.take_upcalls(), table.advance(TICK))
+        table.advance(TICK);
+        (table.take_upcalls(), table.take_evicted())
+    }
+
+    /// Ends the waits for silent holders that have lasted long enough. The server must call this periodically, and send
+    /// the replies.
+    pub fn expire_leases(&self) -> Vec<PendingReply> {
+        let (parked, has_writers) = {
+            let mut table = self.leases.table();
+            let mut parked = table.expire_recalls();
+            parked.extend(table.expire_writers());
+            (parked, table.has_writers())
+        };
+        if has_writers {
+            self.recall_writers_unless_ample();
+        }
+        self.record_writing_mounts();
+        self.resume(parked)
+    }
+
+    /// Sets how long the client may be silent before others stop waiting for its changes.
+    pub fn set_ping_timeout(&self, client: &Client, timeout: Duration) {
+        self.leases.table().set_ping_timeout(client.id, timeout);
     }
 
     pub(crate) fn serve_with_leases(&self, incoming: &Incoming<'_>) -> (Response, Statement<'static>) {
-        if let Some(parked) = self.wait_for_writers(incoming) {
+        if let Some(parked) =
+            self.wait_for_writers(incoming).or_else(|| self.leave_room_for_writers(incoming))
+        {
             return (parked, Statement::default());
         }
         let done = match incoming.request.footprint() {
@@ -218,6 +242,9 @@ impl Brick {
             return (answer, Statement::default());
         }
         if reach.effect == Effect::Changes {
+            if let Some(gfid) = inodes.iter().find(|gfid| table.is_revoked_delegate(client, gfid)) {
+                return (incoming.park(&mut table, *gfid), Statement::default());
+            }
             table.mark_lagging(client, &inodes);
         }
         table.begin_operation(client, &inodes);
@@ -288,6 +315,13 @@ impl Brick {
             }
         }
         unblocked
+    }
+
+    /// Gives up on the buffered changes of the client that has stalled with the inode's write delegation. Returns the
+    /// replies that this unblocks, or `None` if there is no such client.
+    pub(crate) fn evict_stalled_writer(&self, gfid: &Gfid) -> Option<Vec<PendingReply>> {
+        let parked = self.leases.table().evict_stalled_writer(gfid)?;
+        Some(self.resume(parked))
     }
 
     /// Ends all leases of a client. Returns the replies to the calls that waited for them.

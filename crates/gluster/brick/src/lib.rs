@@ -3,8 +3,8 @@
 //!
 //! The crate is blocking code on top of the system calls in [`disk`] and has no sockets. The
 //! server passes each decoded request to [`Brick::serve`], from any number of threads, and sends the reply
-//! and the upcalls that come back. It also calls [`Brick::tick`] and [`Brick::retry_locked_io`] periodically
-//! and [`Brick::release_client`] after a disconnect, and runs [`Brick::serve_quota_waiters`] on a thread of its own.
+//! and the upcalls that come back. It also calls [`Brick::tick`], [`Brick::expire_leases`] and
+//! [`Brick::retry_locked_io`] periodically and [`Brick::release_client`] after a disconnect, and runs [`Brick::serve_quota_waiters`] on a thread of its own.
 //!
 //! The process must run with umask 0, because clients send the mode and umask of each new file.
 

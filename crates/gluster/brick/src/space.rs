@@ -4,6 +4,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use gluster_format::fop::{StatFs, StatFsOf};
+use gluster_format::write_delegation::{AMPLE_BYTES, AMPLE_INODES};
 use rustix::fs::StatVfs;
 use rustix::io::Errno;
 
@@ -19,6 +20,11 @@ pub enum Reserve {
 }
 
 impl Reserve {
+    /// The bytes that clients may still use.
+    fn leaves(self, disk: &StatVfs) -> u64 {
+        disk.f_bfree.saturating_sub(self.blocks(disk)).min(disk.f_bavail).saturating_mul(disk.f_frsize)
+    }
+
     fn blocks(self, disk: &StatVfs) -> u64 {
         match self {
             Self::Percent(share) => (disk.f_blocks as f64 * share / 100.0 + 0.5) as u64,
@@ -65,8 +71,16 @@ impl Brick {
     /// Returns the bytes available to clients and the file system's size, or `None` if statvfs fails.
     pub fn space_bytes(&self) -> Option<(u64, u64)> {
         let disk = self.tree.root.fd.statvfs().ok()?;
-        let free = disk.f_bfree.saturating_sub(self.policy().reserve.blocks(&disk)).min(disk.f_bavail);
-        Some((free.saturating_mul(disk.f_frsize), disk.f_blocks.saturating_mul(disk.f_frsize)))
+        Some((self.policy().reserve.leaves(&disk), disk.f_blocks.saturating_mul(disk.f_frsize)))
+    }
+
+    /// Whether the disk would still have room for what mounts may acknowledge from memory if `bytes` were added.
+    pub(crate) fn has_ample_space(&self, bytes: u64) -> bool {
+        self.tree.root.fd.statvfs().is_ok_and(|disk| {
+            // btrfs has no fixed number of inodes.
+            let has_inodes = disk.f_files == 0 || disk.f_ffree > AMPLE_INODES;
+            has_inodes && self.policy().reserve.leaves(&disk).saturating_sub(bytes) > AMPLE_BYTES
+        })
     }
 
     /// Handles STATFS. Subtracts the reserve, and divides the totals among the bricks that share the file

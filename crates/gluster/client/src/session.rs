@@ -46,6 +46,10 @@ const DEFERRED_MAX: usize = 256;
 /// were evicted from its cache.
 const RETURNED_MAX: usize = 64 << 10;
 
+/// A lock is granted locally only if the brick has answered a call that was sent this recently. Otherwise an outage may
+/// have begun, in which the brick revokes the delegation, and the transaction would fail instead of waiting.
+const FRESH_FOR: Duration = Duration::from_millis(500);
+
 /// The main reason for a compound call, the RPC that a client with leases sends to a brick. Any such call
 /// also carries the requests that the client has held back, and the leases that it gives back.
 #[derive(Clone, Copy, Debug)]
@@ -161,7 +165,9 @@ impl Session {
         let gfid = footprint.inodes().next()?;
         match (footprint.effect, request) {
             (Effect::Inspects, _) => replies::from_cache(&mut self.cache, caller, request),
-            (Effect::Locks, _) if self.cache.is_delegated(&gfid) => {
+            (Effect::Locks, _)
+                if self.cache.is_delegated(&gfid) && now + TERM <= self.valid_until + FRESH_FOR =>
+            {
                 self.locks.try_grant_locally(caller, request).then(|| replies::success(()))
             }
             (Effect::Reads, Request::Open(open))

@@ -51,6 +51,11 @@ pub trait Transport: Send + Sync {
         self.connection(brick).is_some()
     }
 
+    /// How long acknowledged changes wait for bricks that are away (`network.ping-timeout`).
+    fn retention(&self) -> Duration {
+        gluster_format::ping_timeout::DEFAULT
+    }
+
     /// Whether a brick runs on this machine (`choose-local`).
     fn is_local(&self, _brick: usize) -> bool {
         false

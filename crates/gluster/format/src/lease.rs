@@ -28,8 +28,8 @@ pub const COMPOUND: (u32, u32, u32) = (0x2c4b_5350, 1, 1);
 /// How long a client may rely on its leases, counted from when it sent the last call that was answered.
 pub const TERM: Duration = Duration::from_secs(6);
 
-/// A brick disconnects a client that has not returned a lease this long after the recall. The margin over
-/// [`TERM`] covers clock drift and the brick's coarse timer.
+/// A brick may revoke a lease that has not been returned this long after the recall. The margin over [`TERM`]
+/// covers clock drift and the brick's coarse timer.
 pub const RECALL_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The longest time for which the kernel may cache a result that was served from a lease.

@@ -16,9 +16,14 @@ pub const KEY: &str = "lockstep.write-delegation";
 /// has got back. The brick ends the mount's others.
 const RECLAIM_KEY: &str = "lockstep.reclaimed-writes";
 
-/// How long a brick keeps what a disconnected mount may reclaim. It is long enough for a restarted mount daemon that
-/// first waits 10 s for a dead server.
-pub const GRACE: Duration = Duration::from_secs(15);
+/// The least time for which a brick keeps what a disconnected mount may reclaim. It is long enough for a restarted mount
+/// daemon that first waits 10 s for a dead server.
+pub const GRACE_MIN: Duration = Duration::from_secs(15);
+
+/// Changes are acknowledged from memory only while a brick has this many bytes and inodes available. That is much more
+/// than the buffers of a mount can hold.
+pub const AMPLE_BYTES: u64 = 64 << 20;
+pub const AMPLE_INODES: u64 = 4096;
 
 /// How long a restarted brick waits for the mounts that had write delegations. They try to connect twice a second.
 pub const RESTART_GRACE: Duration = Duration::from_secs(3);

@@ -6,6 +6,7 @@ mod handshake;
 mod leasing;
 mod liveness;
 mod report;
+mod silence;
 mod times;
 
 use std::io;
@@ -16,10 +17,10 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use futures_channel::oneshot;
 use gluster_client::{self as client, CompoundPurpose, RawReply, Session, Task, Transport};
-use gluster_format::Gfid;
 use gluster_format::fop::Request;
 use gluster_format::rpc::Caller;
 use gluster_format::volfile::Volume;
+use gluster_format::{Gfid, ping_timeout};
 use gluster_rpc::TlsConfig;
 
 use crate::copiers::Copiers;
@@ -383,6 +384,14 @@ impl Transport for BrickConnections {
 
     fn is_responsive(&self, brick: usize) -> bool {
         self.link(brick).liveness.peer() == Some(PeerState::Responsive)
+    }
+
+    fn retention(&self) -> Duration {
+        let links = self.links.read().unwrap_or_else(PoisonError::into_inner);
+        let current = links.iter().filter(|link| !link.is_removed.load(Acquire));
+        ping_timeout::retention(
+            current.map(|link| link.liveness.ping_timeout_s()).max().unwrap_or_default().into(),
+        )
     }
 
     fn is_local(&self, brick: usize) -> bool {

@@ -26,16 +26,17 @@ use std::time::Instant;
 use gluster_brick::{Brick, Client, ClientId, Payload, PendingReply, Upcall};
 use gluster_format::fop::Request;
 use gluster_format::handshake::{Done, SetLockVersion, SetLockVersionReply, SetVolume};
-use gluster_format::lease;
 use gluster_format::program::{self, Fop};
 use gluster_format::rpc::{AcceptError, Call, Caller};
 use gluster_format::xdr::{Reader, Xdr};
+use gluster_format::{lease, ping_timeout};
 use jiff::Timestamp;
 
 use gluster_rpc::{Connection, Outcome, ProgramTable, Server, Service, TlsConfig};
 
 use access::Origin;
 pub use access::{Access, Squash};
+use grace::PingTimeout;
 use slots::Slots;
 pub use slots::{BrickSlot, Loader};
 use status::PendingCalls;
@@ -65,6 +66,7 @@ pub struct Session {
     /// The highest op-version that the client supports.
     op_version: OnceLock<i64>,
     pending: PendingCalls,
+    ping_timeout: PingTimeout,
 }
 
 /// The brick that a client connection selected with SETVOLUME, and what that handshake established about the
@@ -285,6 +287,7 @@ impl Service for BrickService {
             binding: OnceLock::new(),
             op_version: OnceLock::new(),
             pending: PendingCalls::default(),
+            ping_timeout: PingTimeout::default(),
         }
     }
 
@@ -296,6 +299,12 @@ impl Service for BrickService {
             _ if call.procedure == lease::COMPOUND => {
                 return pending.track(call, || self.serve_compound(connection, call, from.rest()));
             }
+            _ if call.procedure == ping_timeout::UPDATE => u32::read(&mut from).map(|seconds| {
+                if let Some(binding) = connection.session().binding.get() {
+                    grace::set_ping_timeout(connection, &binding.brick, seconds.into());
+                }
+                encode(&Done::default())
+            }),
             (program::BRICK, procedure) if connection.peer.is_none() => {
                 return self.serve_brick_op(procedure, from);
             }
@@ -344,7 +353,7 @@ impl Service for BrickService {
     fn disconnected(&self, connection: &Connection<Session>) {
         let session = connection.session();
         if let Some(binding) = session.binding.get() {
-            self.begin_grace(&binding.brick, &session.client);
+            self.begin_grace(&binding.brick, connection);
             self.send_unblocked(binding.brick.release_client(&session.client));
         }
     }

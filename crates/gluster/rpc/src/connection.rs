@@ -7,12 +7,14 @@ use std::net::SocketAddr;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use gluster_format::program::{CALLBACK, Callback};
 use gluster_format::record::MARK_BYTES;
 use gluster_format::rpc::Call;
 
 use crate::admission::Admission;
+use crate::listener::KEEPALIVE_INTERVAL;
 use crate::lock;
 use crate::socket::{Progress, Socket};
 use crate::stream::{Inbox, Outbox};
@@ -58,6 +60,7 @@ pub struct Connection<S> {
     events: AtomicU32,
     outbox: Mutex<Outbox>,
     is_closed: AtomicBool,
+    has_timed_out: AtomicBool,
     /// Total bytes received, including record marks.
     received: AtomicU64,
     sent: AtomicU64,
@@ -91,6 +94,7 @@ impl<S> Connection<S> {
             events: AtomicU32::new(0),
             outbox: Mutex::default(),
             is_closed: AtomicBool::new(false),
+            has_timed_out: AtomicBool::new(false),
             received: AtomicU64::new(0),
             sent: AtomicU64::new(0),
             refs: AtomicU32::new(1),
@@ -115,6 +119,22 @@ impl<S> Connection<S> {
     /// Whether the client is connected over TCP without TLS.
     pub fn is_in_clear(&self) -> bool {
         self.peer.is_some() && !self.socket.is_encrypted()
+    }
+
+    /// Makes the connection end when the client's host has been silent for `timeout`, and no earlier.
+    ///
+    /// # Errors
+    /// If it is not a TCP connection.
+    pub fn set_timeout(&self, timeout: Duration) -> std::io::Result<()> {
+        // The timeout counts from the last segment, which must therefore be recent when an outage begins.
+        rustix::net::sockopt::set_tcp_keepidle(self, KEEPALIVE_INTERVAL)?;
+        socket2::SockRef::from(self).set_tcp_user_timeout(Some(timeout))?;
+        crate::limit_backoff(self, timeout).map(drop)
+    }
+
+    /// Whether the connection has ended because the client's host was silent.
+    pub fn has_timed_out(&self) -> bool {
+        self.has_timed_out.load(Ordering::Relaxed)
     }
 
     /// The total bytes received from and sent to the client, in that order.
@@ -191,6 +211,10 @@ impl<S> Connection<S> {
                 Ok(read) => is_drained = read == Progress::Nothing || read == Progress::All && !is_read_empty,
                 Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Received::End(None),
                 Err(error) => {
+                    // After a timeout the kernel reports the last ICMP error, if there was one.
+                    let silences =
+                        [ErrorKind::TimedOut, ErrorKind::HostUnreachable, ErrorKind::NetworkUnreachable];
+                    self.has_timed_out.store(silences.contains(&error.kind()), Ordering::Relaxed);
                     return match tls::Error::within(&error) {
                         Some(why) => Received::Refused(why.clone()),
                         None => Received::End(Some(error.to_string())),

@@ -6,13 +6,15 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixListener;
 use std::time::Duration;
 
+use gluster_format::ping_timeout;
+
 /// How many connections the kernel queues for accept(2). A client that finds the queue full tries again only after a
 /// second.
 pub const LISTEN_BACKLOG: i32 = 4096;
 
-/// How long sent data may stay unacknowledged before the connection is dropped and the client's locks are
-/// released (`transport.tcp-user-timeout`).
-const TCP_USER_TIMEOUT_MS: u32 = 42_000;
+/// The defaults of upstream's `server.keepalive-time` and `server.keepalive-interval`.
+const KEEPALIVE_TIME: Duration = Duration::from_secs(20);
+pub(crate) const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A listening socket that a [`crate::Server`] accepts clients from.
 #[derive(Debug)]
@@ -38,14 +40,11 @@ impl Listener {
                 stream.set_nodelay(true)?;
                 stream.set_nonblocking(true)?;
                 let socket = socket2::SockRef::from(&stream);
-                let keepalive = socket2::TcpKeepalive::new()
-                    .with_time(Duration::from_secs(20))
-                    .with_interval(Duration::from_secs(2))
-                    .with_retries(9);
+                let keepalive =
+                    socket2::TcpKeepalive::new().with_time(KEEPALIVE_TIME).with_interval(KEEPALIVE_INTERVAL);
                 socket.set_tcp_keepalive(&keepalive)?;
-                // TCP sends no keepalive probes while data is unacknowledged, so that case needs its own
-                // timeout.
-                rustix::net::sockopt::set_tcp_user_timeout(&stream, TCP_USER_TIMEOUT_MS)?;
+                // This limits both unacknowledged data and unanswered keepalive probes.
+                socket.set_tcp_user_timeout(Some(ping_timeout::DEFAULT))?;
                 Ok((stream.into(), Some(peer)))
             }
             Self::Unix(listener) => {

@@ -7,7 +7,7 @@ use futures_util::FutureExt;
 use futures_util::future::{LocalBoxFuture, Shared};
 use futures_util::task::LocalSpawnExt;
 use gluster_client::{BrickPosition, Errno, Graph, RebalancePlan, RebalanceProgress, Spawner};
-use gluster_format::write_delegation::GRACE;
+use gluster_format::ping_timeout::{self, RESUME_MARGIN};
 
 use super::mount::Mount;
 use super::shape::{Phase, Shape};
@@ -86,7 +86,7 @@ impl Runner {
         self.await_buffers();
         if self.world.lock().write_buffers.lost_mounts() > 0 {
             // A mount's background heal may be waiting for its delegations, with locks that a crawl needs.
-            self.wait(GRACE.as_nanos() as u64);
+            self.wait((ping_timeout::DEFAULT + RESUME_MARGIN).as_nanos() as u64);
         }
         self.wait(2 * S + 100 * MS);
         self.world.lock().note(|| "== at rest".into());

@@ -371,7 +371,7 @@ impl World {
             assert!(overdue.is_empty(), "a lease of b{brick} is not returned");
             self.notify(notices);
             let unblocked: Option<Vec<PendingReply>> =
-                self.servers[brick].brick.as_ref().map(Brick::expire_write_delegations);
+                self.servers[brick].brick.as_ref().map(Brick::expire_leases);
             self.grant(unblocked.unwrap_or_default());
         }
         if (TICK * count).as_nanos().is_multiple_of(Session::RENEWAL_INTERVAL.as_nanos()) {

@@ -33,6 +33,9 @@ pub enum CompoundError {
     /// assumed its success.
     #[error("a deferred request has failed: {0}")]
     Deferred(Errno),
+    /// Other clients may have changed the inode while the client believed that it had locked it.
+    #[error("it has granted itself a lock under a lease that was revoked while it was silent")]
+    Revoked,
 }
 
 #[derive(Debug, Default)]
@@ -137,7 +140,7 @@ impl Brick {
             (own, statement) = self.serve_incoming(&incoming);
             self.record_call(request, &own, started.elapsed());
         } else {
-            self.leases.table().extend_recalls(call.client.id);
+            self.leases.table().note_renewal(call.client.id);
         }
         if let Some(survey) = compound.survey.as_ref().filter(|_| own.reply.is_some()) {
             // A call cannot wait without a request.
@@ -165,6 +168,14 @@ impl Brick {
         let (caller, request, _) = deferred.unpack()?;
         if let Request::Lease(lease) = &request {
             return self.claim_or_end_delegation(client.id, lease).map_err(CompoundError::Deferred);
+        }
+        let mut locked = request
+            .footprint()
+            .filter(|it| it.effect == Effect::Locks)
+            .into_iter()
+            .flat_map(|it| it.inodes());
+        if locked.any(|gfid| self.leases.table().is_revoked_delegate(client.id, &gfid)) {
+            return Err(CompoundError::Revoked);
         }
         let marked = match (&request, request.footprint().map(|reach| reach.effect)) {
             (Request::FXattrOp(mark), _) => Some(mark.gfid),

@@ -1,5 +1,6 @@
 //! The lease table: holders, outstanding recalls and parked calls. Does no I/O and reads no clock.
 
+mod recalls;
 mod writers;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -7,11 +8,11 @@ use std::time::Duration;
 
 use gluster_format::Gfid;
 use gluster_format::fop::Effect;
-use gluster_format::lease::{Deferred, Grant, KERNEL_CACHE_MAX, RECALL_TIMEOUT, Survey};
-use gluster_format::program::Callback;
+use gluster_format::lease::{Deferred, Grant, KERNEL_CACHE_MAX, Survey};
 
 use super::TICK;
 use crate::{Client, ClientId, Upcall};
+use recalls::{Contact, Recall};
 pub use writers::RECOVERY;
 use writers::Writer;
 
@@ -33,6 +34,14 @@ struct Holder {
     client: ClientId,
     is_delegate: bool,
     is_recalled: bool,
+    /// When the client last changed or locked the inode.
+    changed_at: Option<Duration>,
+}
+
+impl Holder {
+    const fn new(client: ClientId) -> Self {
+        Self { client, is_delegate: false, is_recalled: false, changed_at: None }
+    }
 }
 
 /// Tracks which clients use and change an inode after a lease recall, to decide when it can be leased again.
@@ -60,6 +69,7 @@ pub struct ParkedCall {
 struct Usage {
     leases: usize,
     parked_bytes: usize,
+    contact: Contact,
 }
 
 /// All leases of a brick. Its clock moves only in [`LeaseTable::advance`].
@@ -80,8 +90,13 @@ pub struct LeaseTable {
     /// The leased inodes that their lease holder has recently changed, each with that client and the time.
     /// The client's kernel shows the old state until the modifying system call returns.
     lagging: HashMap<Gfid, (ClientId, Duration)>,
-    /// The time at which each outstanding recall was issued.
-    recalls: BTreeMap<(ClientId, Gfid), Duration>,
+    recalls: BTreeMap<(ClientId, Gfid), Recall>,
+    /// The leases that have ended without their holder's knowledge, and whether each was a delegation.
+    revoked: BTreeMap<(ClientId, Gfid), bool>,
+    /// The clients that the server has yet to disconnect.
+    evicted: Vec<ClientId>,
+    /// No write delegation is granted before this time.
+    writers_refused_until: Duration,
     parked: BTreeMap<Gfid, Vec<ParkedCall>>,
     /// The upcalls that have yet to be sent: lease recalls, and the upcalls of calls that were retried after
     /// waiting for a lease.
@@ -103,7 +118,7 @@ impl LeaseTable {
     /// Recalls other clients' leases that conflict with a request. Returns whether any such lease is held.
     pub fn recall(&mut self, client: ClientId, gfid: Gfid, effect: Effect) -> bool {
         let lagging = self.lagging.get(&gfid).map(|(changer, _)| *changer);
-        let writer: Option<ClientId> = self.writer(&gfid);
+        let writer = self.awaited_writer(&gfid);
         let conflicts = |holder: &Holder| match effect {
             Effect::Changes => true,
             Effect::Locks => holder.is_delegate,
@@ -116,8 +131,8 @@ impl LeaseTable {
         for holder in holders.filter(|holder| holder.client != client && conflicts(holder)) {
             is_held = true;
             if !std::mem::replace(&mut holder.is_recalled, true) {
-                self.recalls.insert((holder.client, gfid), self.now);
-                self.upcalls.push(Upcall::new(holder.client, Callback::RecallLease, &gfid));
+                self.recalls.insert((holder.client, gfid), Recall::new(self.now));
+                self.upcalls.push(Recall::upcall(holder.client, &gfid));
             }
         }
         if is_held {
@@ -128,12 +143,15 @@ impl LeaseTable {
 
     /// Recalls every lease.
     pub fn recall_all(&mut self) {
-        for (gfid, holders) in &mut self.holders {
-            for holder in holders.iter_mut().filter(|holder| !holder.is_recalled) {
-                holder.is_recalled = true;
-                self.recalls.insert((holder.client, *gfid), self.now);
-                self.upcalls.push(Upcall::new(holder.client, Callback::RecallLease, gfid));
-            }
+        let leased: Vec<Gfid> = self.holders.keys().copied().collect();
+        leased.into_iter().for_each(|gfid| self.recall_from_all(gfid));
+    }
+
+    fn recall_from_all(&mut self, gfid: Gfid) {
+        for holder in self.holders.get_mut(&gfid).into_iter().flatten().filter(|it| !it.is_recalled) {
+            holder.is_recalled = true;
+            self.recalls.insert((holder.client, gfid), Recall::new(self.now));
+            self.upcalls.push(Recall::upcall(holder.client, &gfid));
         }
     }
 
@@ -207,6 +225,11 @@ impl LeaseTable {
             let at =
                 self.busy.iter().position(|busy| *busy == (*gfid, client)).expect("the operation was begun");
             self.busy.swap_remove(at);
+            if let Some(holder) =
+                self.holders.get_mut(gfid).into_iter().flatten().find(|it| it.client == client)
+            {
+                holder.changed_at = Some(self.now);
+            }
         }
     }
 
@@ -218,8 +241,10 @@ impl LeaseTable {
             || self.lagging.get(&gfid).is_some_and(|(changer, _)| *changer != client)
             || self.writer(&gfid).is_some_and(|writer| writer != client)
             || self.is_recovering()
+            || self.revoked.contains_key(&(client, gfid))
             || self.parked.contains_key(&gfid);
-        let leases = &mut self.usage.entry(client).or_default().leases;
+        let Usage { leases, contact, .. } = self.usage.entry(client).or_default();
+        contact.note_call(self.now);
         let holders = self.holders.get(&gfid).map_or(&[][..], Vec::as_slice);
         let may_delegate = may_delegate && !is_contended && !holders.iter().any(|holder| holder.is_delegate);
         let own = holders.iter().position(|holder| holder.client == client);
@@ -229,7 +254,7 @@ impl LeaseTable {
         let holders = self.holders.entry(gfid).or_insert_with(|| Vec::with_capacity(1));
         let own = own.unwrap_or_else(|| {
             *leases += 1;
-            holders.push(Holder { client, is_delegate: false, is_recalled: false });
+            holders.push(Holder::new(client));
             holders.len() - 1
         });
         holders[own].is_delegate |= may_delegate;
@@ -250,6 +275,9 @@ impl LeaseTable {
 
     /// Ends a client's lease on an inode, and returns the calls that were waiting for it, to be retried.
     pub fn return_lease(&mut self, client: ClientId, gfid: Gfid) -> Vec<ParkedCall> {
+        if self.revoked.remove(&(client, gfid)).is_some() {
+            return self.unpark(&gfid);
+        }
         let Some(holders) = self.holders.get_mut(&gfid) else { return Vec::new() };
         let Some(at) = holders.iter().position(|holder| holder.client == client) else { return Vec::new() };
         holders.remove(at);
@@ -259,9 +287,9 @@ impl LeaseTable {
             self.writers.remove(&gfid);
         }
         self.usage.entry(client).and_modify(|usage| usage.leases = usage.leases.saturating_sub(1));
-        if let Some(since) = self.recalls.remove(&(client, gfid)) {
+        if let Some(recall) = self.recalls.remove(&(client, gfid)) {
             // Slow recalls are too far apart to add up, but must not be repeated.
-            let is_slow: bool = self.now > since + TICK;
+            let is_slow = self.now > recall.since() + TICK;
             self.contend(client, gfid, if is_slow { CONTENDED_RECALLS } else { 0 });
         }
         self.unpark(&gfid)
@@ -280,6 +308,7 @@ impl LeaseTable {
     pub fn remove_client(&mut self, client: ClientId) -> Vec<ParkedCall> {
         self.mounts.remove(&client);
         self.begin_grace(client);
+        self.revoked.retain(|(holder, _), _| *holder != client);
         if self.usage.remove(&client).is_none() {
             return Vec::new();
         }
@@ -295,19 +324,13 @@ impl LeaseTable {
         held.into_iter().flat_map(|gfid| self.return_lease(client, gfid)).collect()
     }
 
-    /// Advances the clock and returns the clients whose recalls are overdue.
-    pub fn advance(&mut self, by: Duration) -> Vec<ClientId> {
+    pub fn advance(&mut self, by: Duration) {
         self.now += by;
         let now = self.now;
         self.contended.retain(|_, contention| {
             now <= contention.shared_at.min(contention.changed_at) + CONTENTION_BACKOFF
         });
         self.lagging.retain(|_, (_, since)| now <= *since + KERNEL_CACHE_MAX + TICK);
-        let overdue = self.recalls.iter().filter(|(_, since)| now > **since + RECALL_TIMEOUT);
-        let mut overdue: Vec<ClientId> = overdue.map(|((client, _), _)| *client).collect();
-        overdue.dedup();
-        self.revoke_writes(&overdue);
-        overdue
     }
 }
 
@@ -380,17 +403,5 @@ mod tests {
         assert!(table.recall(B, ROOT, Effect::Inspects));
         table.return_lease(A, ROOT);
         assert!(!table.recall(B, ROOT, Effect::Inspects));
-    }
-
-    #[test]
-    fn a_holder_that_ignores_a_recall_is_overdue_only_after_its_term() {
-        let mut table = LeaseTable::default();
-        table.grant(A, ROOT, true);
-        assert_eq!(table.advance(10 * RECALL_TIMEOUT), []);
-        table.recall(B, ROOT, Effect::Changes);
-        assert_eq!(table.advance(gluster_format::lease::TERM + CONTENTION_BACKOFF), []);
-        assert_eq!(table.advance(2 * CONTENTION_BACKOFF), [A]);
-        table.remove_client(A);
-        assert!(!table.recall(B, ROOT, Effect::Changes));
     }
 }

@@ -42,12 +42,25 @@ impl Brick {
         self.leases.table().writer(gfid) == Some(client)
     }
 
-    /// Ends the write delegations that no mount has reclaimed in time. The server must call this periodically, and send
-    /// the replies.
-    pub fn expire_write_delegations(&self) -> Vec<PendingReply> {
-        let parked: Vec<ParkedCall> = self.leases.table().end_grace();
-        self.record_writing_mounts();
-        self.resume(parked)
+    /// Makes the mounts flush and stop buffering if the disk is nearly full, so that a call that finds no space fails
+    /// itself.
+    pub(crate) fn recall_writers_unless_ample(&self) {
+        if !self.has_ample_space(0) {
+            self.leases.table().recall_writers();
+        }
+    }
+
+    /// Suspends a request that would nearly fill the disk at once, until the changes that mounts have acknowledged are
+    /// on it.
+    pub(super) fn leave_room_for_writers(&self, incoming: &Incoming<'_>) -> Option<Response> {
+        let bytes = match incoming.request {
+            Request::Fallocate(it) => it.size,
+            Request::ZeroFill(it) => it.size,
+            _ => return None,
+        };
+        (!self.has_ample_space(bytes)).then_some(())?;
+        let table = &mut *self.leases.table();
+        table.recall_writers().map(|gfid| incoming.park(table, gfid))
     }
 
     /// Grants the write delegation that a successful WRITE has requested.
@@ -69,6 +82,7 @@ impl Brick {
     }
 
     fn delegate_writes(&self, client: ClientId, gfid: Gfid) -> bool {
+        self.recall_writers_unless_ample();
         let mount: Option<u64> = self.leases.table().delegate_writes(client, gfid);
         mount.inspect(|mount| self.record_writing_mount(*mount)).is_some()
     }

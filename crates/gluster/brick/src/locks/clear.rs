@@ -152,7 +152,15 @@ impl Brick {
         name: &str,
     ) -> Result<(String, Vec<PendingReply>), Errno> {
         let selection = Selection::parse(selection).ok_or(Errno::INVAL)?;
-        let Cleared { blocked, granted, replies } = self.locks.clear(gfid, &selection);
+        let Cleared { blocked, mut granted, mut replies } = self.locks.clear(gfid, &selection);
+        // A write delegation stands for the locks that its holder has granted itself.
+        if selection.has_granted
+            && selection.lock_type != "posix"
+            && let Some(unblocked) = self.evict_stalled_writer(gfid)
+        {
+            granted += 1;
+            replies.extend(unblocked);
+        }
         let summary: String = match blocked + granted {
             0 => "No locks cleared.".to_owned(),
             _ => format!("{name}: {} blocked locks={blocked} granted locks={granted}", selection.lock_type),

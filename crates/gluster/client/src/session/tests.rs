@@ -52,6 +52,14 @@ fn nothing_is_answered_after_the_term() {
 }
 
 #[test]
+fn a_lock_goes_to_a_brick_that_has_not_answered_lately() {
+    for (now, is_local) in [(FRESH_FOR, true), (2 * FRESH_FOR, false)] {
+        let reply = leased().try_reply_locally(now, &Caller::default(), &lock(EntryLockCommand::TryLock));
+        assert_eq!(reply.is_some(), is_local);
+    }
+}
+
+#[test]
 fn a_grant_that_its_recall_has_overtaken_is_void() {
     let (mut session, since) = (Session::default(), LogicalTime::now());
     let sent = session.send_request(&stat());

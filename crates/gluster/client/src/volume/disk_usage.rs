@@ -9,6 +9,7 @@ use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{Reply, Request, StatFs, StatFsOf};
 use gluster_format::quota::IGNORE_DEEM_STATFS;
 use gluster_format::rpc::Caller;
+use gluster_format::write_delegation::{AMPLE_BYTES, AMPLE_INODES};
 
 use super::Volume;
 use crate::dht_options::Preference;
@@ -18,8 +19,6 @@ use crate::layout::Layout;
 /// subvolume that fills this fast would reach its `min-free-disk` limit.
 const FILL_BYTES_PER_S: u64 = 256 << 20;
 const FILL_INODES_PER_S: u64 = 10_000;
-const AMPLE_BYTES: u64 = 64 << 20;
-const AMPLE_INODES: u64 = 4096;
 const CACHE_MIN_S: u64 = 1;
 const CACHE_MAX_S: u64 = 60;
 

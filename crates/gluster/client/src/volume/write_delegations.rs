@@ -4,7 +4,8 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use gluster_format::Gfid;
-use gluster_format::write_delegation::GRACE;
+use gluster_format::ping_timeout::RESUME_MARGIN;
+use gluster_format::write_delegation::GRACE_MIN;
 
 use super::Volume;
 use crate::write_behind::locked;
@@ -32,7 +33,7 @@ impl Volume {
 
     /// Heals a file that has buffered changes, after any background heal of this mount.
     pub(crate) async fn heal_delegated(&self, file: &Inode) -> Result<(), Errno> {
-        for _ in 0..GRACE.as_millis() / PAUSE.as_millis() {
+        for _ in 0..GRACE_MIN.as_millis() / PAUSE.as_millis() {
             match self.subvolumes[file.subvolume()].heal_now(file.gfid).await {
                 Err(Errno::AGAIN) => _ = self.transport.sleep(PAUSE).await,
                 outcome => return outcome,
@@ -46,6 +47,7 @@ impl Volume {
         &self,
         attempt: impl AsyncFn() -> Result<T, Errno>,
     ) -> Result<T, Errno> {
+        let retention = GRACE_MIN.max(self.transport.retention() + RESUME_MARGIN);
         let mut waited: Duration = Duration::ZERO;
         loop {
             let epoch: u64 = self.transport.epoch();
@@ -56,7 +58,7 @@ impl Volume {
                 return outcome;
             }
             while self.transport.epoch() == epoch {
-                if waited >= GRACE || *locked(&self.lasting_outage.0) == Some(epoch) {
+                if waited >= retention || *locked(&self.lasting_outage.0) == Some(epoch) {
                     *locked(&self.lasting_outage.0) = Some(epoch);
                     return outcome;
                 }

@@ -8,24 +8,22 @@ use std::time::{Duration, Instant};
 
 use futures_channel::oneshot;
 use gluster_client::{CompoundPurpose, InFlightCall, RawReply, Session};
-use gluster_format::Gfid;
 use gluster_format::handshake::RangeContention;
 use gluster_format::lease::COMPOUND;
 use gluster_format::program::{CALLBACK, Callback, DUMP, Dump, FOP};
 use gluster_format::rpc::{Call, Caller, Message};
 use gluster_format::xdr::{Reader, Xdr};
+use gluster_format::{Gfid, ping_timeout};
 use gluster_rpc::client::protocol_error;
 use gluster_rpc::{Inbox, Outbox, Socket};
 use rustc_hash::FxHashMap;
 
 use super::liveness::Liveness;
+use super::silence::{PING_AFTER, Silence, Verdict};
 use super::{CurrentVolume, Leasing};
 use crate::copiers::Copiers;
 use crate::reactor::{Reactor, Source, Start};
 use crate::sync::locked;
-
-/// A brick is pinged when a reply is outstanding and it has been silent for this long.
-const PING_AFTER: Duration = Duration::from_secs(1);
 
 /// A call's payload up to this size is copied to the brick connection's send queue, so that it can be sent
 /// together with other calls.
@@ -44,6 +42,8 @@ pub struct Connection {
     copiers: Copiers,
     volume: CurrentVolume,
     leasing: Option<Arc<Leasing>>,
+    /// The `ping-timeout` that was sent in SETVOLUME, if the brick accepts updates of it.
+    first_ping_timeout_s: Option<u32>,
     state: Mutex<State>,
     /// Wakes the thread that runs this connection's timers for lease renewals, deferred requests and pings.
     wakeup: Condvar,
@@ -94,6 +94,7 @@ impl Connection {
         (reactor, copiers): (&Arc<Reactor>, Copiers),
         volume: &CurrentVolume,
         leasing: Option<(Arc<Leasing>, Session)>,
+        first_ping_timeout_s: Option<u32>,
     ) -> io::Result<Arc<Self>> {
         let (socket, inbox): (Socket, Inbox) = Socket::from_stream(stream)?;
         let (leasing, session): (Option<Arc<Leasing>>, Option<Session>) = leasing.unzip();
@@ -104,6 +105,7 @@ impl Connection {
             copiers,
             volume: Arc::clone(volume),
             leasing,
+            first_ping_timeout_s,
             state,
             wakeup: Condvar::new(),
         });
@@ -186,6 +188,14 @@ impl Connection {
         state.waiting.insert(xid, (sender, sent));
         self.write(state, &bytes, payload);
         receiver
+    }
+
+    /// Sends a call whose reply is not awaited.
+    fn notify<'a>(self: &Arc<Self>, state: &mut State, procedure: (u32, u32, u32), arguments: &impl Xdr<'a>) {
+        let mut bytes = Vec::new();
+        Call { xid: 0, procedure, caller: None }.write(&mut bytes);
+        arguments.write(&mut bytes);
+        self.write(state, &bytes, &[]);
     }
 
     fn write(self: &Arc<Self>, state: &mut State, bytes: &[u8], payload: &[u8]) {
@@ -290,7 +300,8 @@ impl Connection {
     /// brick if it is silent.
     pub fn run_timers(self: &Arc<Self>, liveness: &Liveness) -> io::Error {
         let mut state = locked(&self.state);
-        let [mut renewed_at, mut received_at] = [Instant::now(); 2];
+        let [mut renewed_at, mut checked_at] = [Instant::now(); 2];
+        let (mut silence, mut reported_timeout_s) = (Silence::default(), self.first_ping_timeout_s);
         loop {
             let (xid, was_lingering) = (state.xid, state.is_lingering);
             let pause = if was_lingering { Session::LINGER } else { PING_AFTER };
@@ -300,15 +311,25 @@ impl Connection {
                 .wait_timeout_while(state, pause, is_calm)
                 .unwrap_or_else(PoisonError::into_inner)
                 .0;
+            let elapsed = std::mem::replace(&mut checked_at, Instant::now()).elapsed();
             if std::mem::take(&mut state.has_received) || state.waiting.is_empty() {
-                received_at = Instant::now();
-            } else if liveness.ping_timeout().is_some_and(|time| received_at.elapsed() > PING_AFTER + time) {
-                self.fail(&mut state, io::Error::new(io::ErrorKind::TimedOut, "the brick does not answer"));
-            } else if received_at.elapsed() >= PING_AFTER && state.outbox.is_empty() {
-                let mut ping = Vec::new();
-                Call { xid: 0, procedure: (DUMP.0, DUMP.1, Dump::Ping as u32), caller: None }
-                    .write(&mut ping);
-                self.write(&mut state, &ping, &[]);
+                silence = Silence::default();
+            } else {
+                match silence.extend(elapsed, liveness.ping_timeout(), || liveness.retransmissions()) {
+                    Verdict::GiveUp => self.fail(
+                        &mut state,
+                        io::Error::new(io::ErrorKind::TimedOut, "the brick does not answer"),
+                    ),
+                    Verdict::Ping if state.outbox.is_empty() => {
+                        self.notify(&mut state, (DUMP.0, DUMP.1, Dump::Ping as u32), &())
+                    }
+                    Verdict::Ping | Verdict::Wait => {}
+                }
+            }
+            let timeout_s = liveness.ping_timeout_s();
+            if reported_timeout_s.is_some_and(|reported| reported != timeout_s) {
+                reported_timeout_s = Some(timeout_s);
+                self.notify(&mut state, ping_timeout::UPDATE, &timeout_s);
             }
             if let Some(why) = state.failure.take() {
                 return why;

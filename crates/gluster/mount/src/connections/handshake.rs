@@ -8,6 +8,7 @@ use gluster_client::{Graph, Session};
 use gluster_format::dict::{Dict, Value};
 use gluster_format::handshake::{SUBDIRECTORY_KEY, SetVolume, SetVolumeReply};
 use gluster_format::lease::FEATURE_KEY;
+use gluster_format::ping_timeout;
 use gluster_format::program::{FOP, HANDSHAKE, Handshake};
 use gluster_format::volfile::boolean;
 use gluster_format::write_delegation::{reclaim_pair, reclaims};
@@ -60,7 +61,8 @@ impl BrickConnections {
             ]
             .map(|(key, value)| (key.as_bytes().to_vec(), value)),
         );
-        if self.volume_id.get().is_some() {
+        let is_mount = self.volume_id.get().is_some();
+        if is_mount {
             // Other connections of a mount's process, as for a migration, must not pass for the mount.
             crate::identity::add_mount_id(&mut dict);
         }
@@ -69,6 +71,8 @@ impl BrickConnections {
         for (key, value) in &link.translator.options {
             dict.set(key.clone().into_bytes(), Value::text(value));
         }
+        let ping_timeout_s = link.liveness.ping_timeout_s();
+        dict.set(ping_timeout::OPTION.as_bytes(), Value::text(ping_timeout_s.to_string()));
         // A thin arbiter's files are in its root, and every call about them has to reach it.
         let has_files: bool = !Graph::is_thin_arbiter(&link.translator);
         if let Some(path) = self.subdirectory.get().filter(|_| has_files) {
@@ -109,6 +113,7 @@ impl BrickConnections {
             (&self.reactor, self.copiers()),
             &self.volume,
             self.leasing.get().cloned().zip(reply_dict.number(FEATURE_KEY).map(session)),
+            (is_mount && reply_dict.contains(ping_timeout::FEATURE_KEY)).then_some(ping_timeout_s),
         )
     }
 }

@@ -3,7 +3,7 @@
 //! A slow brick and a dead server look alike to RPC, but not to TCP: the kernel of a live server acknowledges segments
 //! however busy the brick is. A connection whose segments go unacknowledged is closed early, provided that the other
 //! replicas can serve. Otherwise closing it would only turn a pause into errors, so it gets the full `ping-timeout`.
-//! (`TCP_USER_TIMEOUT` cannot make that exception, and also fires on the zero window of a slow brick.)
+//! (`TCP_USER_TIMEOUT` cannot make that exception.)
 
 use std::io;
 use std::net::{Shutdown, TcpStream};
@@ -13,13 +13,11 @@ use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::sync::{Mutex, Weak};
 use std::time::Duration;
 
+use gluster_format::ping_timeout::{self, RESUME_MARGIN};
 use gluster_format::volfile::Volume;
 use rustix::net::sockopt;
 
 use super::{BrickConnections, locked};
-
-/// The default of `network.ping-timeout`, in seconds.
-const PING_TIMEOUT_S: u32 = 42;
 
 /// The interval between keepalive probes on an idle connection. This is the kernel's minimum.
 const KEEPALIVE: Duration = Duration::from_secs(1);
@@ -66,9 +64,13 @@ impl Liveness {
     /// Reads `ping-timeout` from a brick's `protocol/client` translator in the volfile, and applies it to the
     /// open connection to that brick as well as to later ones.
     pub fn configure(&self, brick: &Volume) -> io::Result<()> {
-        let seconds = brick.get("ping-timeout").and_then(|seconds| seconds.parse().ok());
-        self.ping_timeout_s.store(seconds.unwrap_or(PING_TIMEOUT_S), Relaxed);
+        let seconds = brick.get(ping_timeout::OPTION).and_then(|seconds| seconds.parse().ok());
+        self.ping_timeout_s.store(seconds.unwrap_or(ping_timeout::DEFAULT.as_secs() as u32), Relaxed);
         locked(&self.socket).as_ref().map_or(Ok(()), |socket| self.set_timeouts(socket))
+    }
+
+    pub fn ping_timeout_s(&self) -> u32 {
+        self.ping_timeout_s.load(Relaxed)
     }
 
     /// The `ping-timeout`; `None` if it is 0, which means waiting for the brick without limit.
@@ -89,11 +91,24 @@ impl Liveness {
     }
 
     fn set_timeouts(&self, socket: &TcpStream) -> io::Result<()> {
-        let seconds = self.ping_timeout_s.load(Relaxed);
+        let Some(timeout) = self.ping_timeout().map(|timeout| timeout + RESUME_MARGIN) else {
+            // A retransmission interval that was limited earlier must not end the connection.
+            sockopt::set_tcp_user_timeout(socket, i32::MAX.cast_unsigned())?;
+            return Ok(sockopt::set_socket_keepalive(socket, false)?);
+        };
+        let interval = KEEPALIVE * (timeout.as_secs() as u32).div_ceil(PROBES_MAX);
         sockopt::set_tcp_keepidle(socket, KEEPALIVE)?;
-        sockopt::set_tcp_keepintvl(socket, KEEPALIVE)?;
-        sockopt::set_tcp_keepcnt(socket, seconds.clamp(DEAD_ATTEMPTS.into(), PROBES_MAX))?;
-        Ok(sockopt::set_socket_keepalive(socket, seconds != 0)?)
+        sockopt::set_tcp_keepintvl(socket, interval)?;
+        sockopt::set_tcp_keepcnt(socket, timeout.as_secs().div_ceil(interval.as_secs()) as u32)?;
+        if !gluster_rpc::limit_backoff(socket, timeout)? {
+            sockopt::set_tcp_user_timeout(socket, 0)?;
+        }
+        Ok(sockopt::set_socket_keepalive(socket, true)?)
+    }
+
+    /// How often TCP has sent the oldest unacknowledged segment again.
+    pub fn retransmissions(&self) -> u8 {
+        locked(&self.socket).as_ref().and_then(tcp_info).map_or(0, |info| info.tcpi_retransmits)
     }
 
     /// The server's state according to TCP; `None` without a connection.

@@ -1,15 +1,16 @@
 //! The grace period in which a disconnected mount can reclaim its locks and unlinked open files (docs/gluster-mount.md).
 
-use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use gluster_brick::{Brick, Client, PendingReply};
-use gluster_format::Gfid;
-use gluster_format::write_delegation::GRACE;
+use gluster_format::write_delegation::GRACE_MIN;
+use gluster_format::{Gfid, ping_timeout};
+use gluster_rpc::Connection;
 
-use super::BrickService;
+use super::{BrickService, Session};
 
 /// How long a restarted mount waits for the brick to finish the calls of its dead predecessor.
 const PREDECESSOR_TIMEOUT: Duration = Duration::from_secs(5);
@@ -18,6 +19,28 @@ const PREDECESSOR_TIMEOUT: Duration = Duration::from_secs(5);
 /// to reclaim. Each needs a thread. Further clients get no such grace period.
 const PERIODS_MAX: usize = 256;
 static PERIODS: AtomicUsize = AtomicUsize::new(0);
+
+/// A mount's `network.ping-timeout` in seconds, or 0 if it is unknown.
+#[derive(Default)]
+pub(super) struct PingTimeout(AtomicU64);
+
+impl PingTimeout {
+    /// How long the mount's locks outlast its connection. In total they last for the ping timeout, and at least as long
+    /// as on upstream's bricks.
+    fn grace(&self, has_timed_out: bool) -> Duration {
+        let timeout = ping_timeout::retention(self.0.load(Relaxed));
+        GRACE_MIN.max(if has_timed_out { ping_timeout::DEFAULT.saturating_sub(timeout) } else { timeout })
+    }
+}
+
+/// Applies a mount's `network.ping-timeout` to its connection and its leases.
+pub(super) fn set_ping_timeout(connection: &Connection<Session>, brick: &Brick, seconds: u64) {
+    let (session, timeout) = (connection.session(), ping_timeout::retention(seconds));
+    session.ping_timeout.0.store(seconds, Relaxed);
+    brick.set_ping_timeout(&session.client, timeout);
+    // A Unix socket cannot be silent.
+    let _ = connection.set_timeout(timeout + ping_timeout::RESUME_MARGIN);
+}
 
 impl BrickService {
     /// Hands the `wanted` write delegations of a mount to its new connection, and returns those that still existed.
@@ -49,7 +72,9 @@ impl BrickService {
 
     /// Keeps a disconnected client's locks and unlinked open files for a grace period, so that it can reclaim
     /// them after reconnecting. Call this before `Brick::release_client`.
-    pub(super) fn begin_grace(&self, brick: &Arc<Brick>, client: &Client) {
+    pub(super) fn begin_grace(&self, brick: &Arc<Brick>, connection: &Connection<Session>) {
+        let Session { client, ping_timeout, .. } = connection.session();
+        let grace = ping_timeout.grace(connection.has_timed_out());
         if PERIODS.load(Relaxed) >= PERIODS_MAX {
             return;
         }
@@ -64,11 +89,30 @@ impl BrickService {
         };
         let end_now = end.clone();
         let wait = move || {
-            std::thread::sleep(GRACE);
+            std::thread::sleep(grace);
             end();
         };
         if std::thread::Builder::new().name("grace".to_owned()).spawn(wait).is_err() {
             end_now();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn locks_last_for_the_ping_timeout_and_as_long_as_on_upstreams_bricks() {
+        for (seconds, has_timed_out, grace) in [
+            (42, false, 42),
+            (42, true, 15),
+            (100, false, 100),
+            (3, false, 15),
+            (3, true, 39),
+            (0, false, 42),
+        ] {
+            assert_eq!(PingTimeout(seconds.into()).grace(has_timed_out).as_secs(), grace, "{seconds}");
         }
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use gluster_format::dict::{Dict, Value};
 use gluster_format::handshake::{MOUNT_ID_KEY, SetVolume, SetVolumeReply};
-use gluster_format::{Gfid, Malformed, lease, write_delegation};
+use gluster_format::{Gfid, Malformed, lease, ping_timeout, write_delegation};
 use rustix::io::Errno;
 use uuid::Uuid;
 
@@ -12,7 +12,7 @@ use gluster_rpc::{Connection, LogLimit};
 
 use super::access::Origin;
 use super::volfile::AccessPolicy;
-use super::{Binding, BrickService, Session, access, encode};
+use super::{Binding, BrickService, Session, access, encode, grace};
 
 /// Why a client is not admitted. Clients log these texts, which start as upstream's do.
 #[derive(Debug, thiserror::Error)]
@@ -58,6 +58,10 @@ impl BrickService {
                 let mut reclaimed: Vec<Gfid> = Vec::new();
                 if let Some(mount) = handshake.number(MOUNT_ID_KEY) {
                     binding.brick.identify(&session.client, mount as u64);
+                    let seconds = handshake
+                        .text(ping_timeout::OPTION)
+                        .and_then(|it| str::from_utf8(it).ok()?.parse().ok());
+                    grace::set_ping_timeout(connection, &binding.brick, seconds.unwrap_or_default());
                     let wanted: Vec<Gfid> =
                         if binding.has_leases { write_delegation::reclaims(&handshake) } else { Vec::new() };
                     reclaimed = self.reclaim_writes(&binding.brick, &session.client, mount as u64, &wanted);
@@ -74,6 +78,7 @@ impl BrickService {
                     ("process-uuid", Value::text(&self.process)),
                     ("clnt-lk-version", Value::Uint(0)),
                     ("transport-ptr", Value::Uint(connection.id)),
+                    (ping_timeout::FEATURE_KEY, Value::Int(1)),
                 ];
                 (
                     0,

@@ -46,11 +46,11 @@ fn run_lease_clock(server: &Weak<Server<BrickService>>, number: usize) {
     loop {
         std::thread::sleep(gluster_brick::TICK);
         let (Some(brick), Some(server)) = (brick(server, number), server.upgrade()) else { return };
-        let (upcalls, overdue) = brick.tick();
+        let (upcalls, evicted) = brick.tick();
         server.service.send_upcalls(upcalls);
-        for connection in overdue.into_iter().filter_map(|client| server.connection(client.0)) {
+        for connection in evicted.into_iter().filter_map(|client| server.connection(client.0)) {
             tracing::warn!(
-                "disconnecting client {} at {:?}: it did not return a recalled lease in time",
+                "disconnecting client {} at {:?}: `clear-locks` has discarded its buffered changes",
                 connection.id,
                 connection.peer
             );
@@ -65,7 +65,7 @@ fn run_periodic_io(server: &Weak<Server<BrickService>>, number: usize) {
     loop {
         std::thread::sleep(gluster_brick::TICK);
         let (Some(brick), Some(server)) = (brick(server, number), server.upgrade()) else { return };
-        server.service.send_unblocked(brick.expire_write_delegations());
+        server.service.send_unblocked(brick.expire_leases());
         server.service.send_unblocked(brick.retry_locked_io());
         statistics.update(&brick);
     }

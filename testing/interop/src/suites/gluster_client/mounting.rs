@@ -59,6 +59,9 @@ pub const SCENARIOS: &[Scenario<GlusterContext>] = &[
     scenario("leases-and-an-unfinished-change", false, |_| check(Lockstep, "unfinished_change")),
     scenario("leases-and-an-open-reader", false, |_| check(Lockstep, "open_reader")),
     scenario("leases-of-a-stopped-daemon-end", false, |_| check(Lockstep, "stopped_holder")),
+    scenario("write-behind-outlasts-a-stopped-daemon", false, |_| stopped_writer()),
+    scenario("write-behind-of-a-stopped-daemon-is-cleared", false, |_| cleared_writer()),
+    scenario("defaults-wait-for-the-bricks", false, |_| check(Lockstep, "changes_have_reached_the_bricks")),
     scenario("leases-returned-in-bulk", false, |_| check(Lockstep, "leases_are_returned_in_bulk")),
     scenario("leases-and-prefetched-files", false, |_| check(Lockstep, "prefetched_files_follow_changes")),
     scenario("write-behind-merges", false, |_| merged_writes()),
@@ -75,6 +78,7 @@ pub const SCENARIOS: &[Scenario<GlusterContext>] = &[
     }),
     scenario("deferral-outlives-the-bricks", false, |_| deferred_across_a_restart()),
     scenario("deferral-reports-errors", false, |_| deferred_error()),
+    scenario("deferral-reports-a-full-disk", false, |_| deferred_on_a_full_disk()),
     scenario("mount-over-io-uring", false, |_| check(Lockstep, "over_io_uring")),
 ];
 
@@ -86,6 +90,7 @@ const CHECKS: &str = concat!(
     include_str!("mounting/leases.py"),
     include_str!("mounting/write_behind.py"),
     include_str!("mounting/deferral.py"),
+    include_str!("mounting/frozen.py"),
     include_str!("mounting/settings.py"),
     include_str!("mounting/administration.py"),
     "globals()[sys.argv[1]]()"
@@ -130,6 +135,35 @@ fn merged_writes() -> anyhow::Result<()> {
     call(&pool, "writes_are_merged")?;
     pool.run(0, "gluster volume set v performance.write-behind off")?;
     call(&pool, "writes_are_not_merged")
+}
+
+fn pool_with_a_short_timeout() -> anyhow::Result<Pool> {
+    let pool = start_pool(&[Lockstep; 2])?;
+    pool.run(0, "gluster volume set v network.ping-timeout 10")?;
+    Ok(pool)
+}
+
+fn stopped_writer() -> anyhow::Result<()> {
+    call(&pool_with_a_short_timeout()?, "stopped_writer")
+}
+
+fn cleared_writer() -> anyhow::Result<()> {
+    let pool = pool_with_a_short_timeout()?;
+    call(&pool, "stall_a_writer")?;
+    pool.wait_for(0, "grep -r 'has not flushed its buffered changes' /var/log/glusterfs/bricks")?;
+    pool.wait_for(1, "grep -r 'has not flushed its buffered changes' /var/log/glusterfs/bricks")?;
+    pool.run(0, "gluster volume clear-locks v /f kind granted inode | grep 'granted locks=1'")?;
+    call(&pool, "stalled_writer_is_gone")
+}
+
+fn deferred_on_a_full_disk() -> anyhow::Result<()> {
+    let pool = start_pool(&[Lockstep; 2])?;
+    pool.run(0, "mkdir /srv/small && mount -t tmpfs -o size=400m small /srv/small")?;
+    pool.run(
+        0,
+        "gluster volume create small gluster-00-servers:/srv/small/b force && gluster volume start small",
+    )?;
+    call(&pool, "full_disk_is_reported")
 }
 
 fn pool_with_a_deferred_change() -> anyhow::Result<Pool> {

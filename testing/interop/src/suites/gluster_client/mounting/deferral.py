@@ -60,14 +60,14 @@ def deferred_attributes_are_exact():
         os.close(fd)
 
 def new_files_take_one_call_per_replica():
-    for name, options, is_deferred in ('a', 'defaults', True), ('b', 'dirsync', False):
+    for name, options, is_deferred in ('a', 'defer-entries', True), ('b', 'defaults', False), ('c', 'defer-entries,dirsync', False):
         place = mount(name, options)
         (place / name).mkdir()
         calls = calls_of(place, lambda: [create(place / name / str(number)) for number in range(300)])
         assert calls < 900 if is_deferred else calls >= 1200, (options, calls)
 
 def changes_of_a_walk_are_buffered():
-    a, real = mount('a'), mount_real('real')
+    a, real = mount('a', 'defer-entries'), mount_real('real')
     (a / 'd').mkdir()
     for number in range(300):
         (a / f'd/{number}').touch()
@@ -82,7 +82,7 @@ def changes_of_a_walk_are_buffered():
     assert 'buffered changes' in log(a) and 'cannot write' not in log(a), log(a)
 
 def buffered_chmod_shows_in_the_acl():
-    path = mount('a', 'acl') / 'f'
+    path = mount('a', 'acl,defer-entries') / 'f'
     fd = os.open(path, os.O_WRONLY | os.O_CREAT)
     sh(f'setfacl -m u:5:rwx {path}')
     for others in range(8):
@@ -130,6 +130,26 @@ def deferred_change_has_failed():
     fd = os.open(a / 'd', os.O_RDONLY)
     assert [error(os.fsync, fd), error(os.fsync, fd)] == [errno.EPERM, None]
     assert os.listdir(fd) == [] and '/d/late' in log(a)
+
+def full_disk_is_reported():
+    """Another mount fills the disk in the middle of a run of creates, at once or gradually."""
+    a, b = mount('a', ALWAYS, f'{SERVER}:/small'), mount('b', source=f'{SERVER}:/small')
+    def allocate():
+        size = os.statvfs(b).f_bavail * os.statvfs(b).f_frsize + (1 << 20)
+        sh(f'fallocate -l {size} {b}/filler || true; cat /dev/zero >> {b}/filler || true')
+    for number, fill in enumerate([allocate, lambda: sh(f'cat /dev/zero > {b}/filler || true')]):
+        top, made = a / str(number), []
+        top.mkdir()
+        for name in map(str, range(1_000_000)):
+            if name == '300':
+                filler = spawn(fill)
+            failure = error((top / name).mkdir if len(made) % 2 else (top / name).touch)
+            if failure: break
+            made.append(name), time.sleep(0.001)
+        finish(filler)
+        assert failure == errno.ENOSPC and set(made) <= set(os.listdir(b / top.name)), failure
+        (b / 'filler').unlink(), time.sleep(2)
+    assert 'cannot complete' not in log(a), log(a)
 
 def over_io_uring():
     switch = Path('/sys/module/fuse/parameters/enable_uring')

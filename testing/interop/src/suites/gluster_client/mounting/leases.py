@@ -49,22 +49,3 @@ def unfinished_change():
         while not shows(b / name): pass
         assert shows(a / name), name
         finish(changer)
-
-def stopped_holder():
-    a, b = mount('a'), mount('b')
-    (a / 'f').write_text('old')
-    writer = open(a / 'g', 'wb', 0)
-    view(a), writer.write(b'a')
-    os.kill(daemon(a), signal.SIGSTOP)
-    began = time.monotonic()
-    for name in 'fgh': (b / name).write_text('new')
-    # Each pair of bricks waits once for the lease.
-    assert time.monotonic() - began < 30, time.monotonic() - began
-    os.kill(daemon(a), signal.SIGCONT)
-    # Until it has reconnected it may fail, but not answer from its cache.
-    try: assert (a / 'f').read_text() == 'new'
-    except OSError as why: assert why.errno == errno.ENOTCONN
-    until(lambda: log(a).count('connected to') == 4 + log(a).count('no connection to') > 4)
-    assert view(a) == view(b), (view(a), view(b))
-    writer.write(b'o')
-    assert (b / 'g').read_text() == 'now'
