@@ -30,6 +30,7 @@ pub const INTEROP: &[(&str, &str)] = &[
     ("gluster-gfapi", "gluster"),
     ("gluster-tls", "gluster"),
     ("gluster-tests", "interop-gluster-tests"),
+    ("fstests", "interop-fstests"),
     ("locks", "interop-locks"),
     ("cluster", "interop-cluster"),
     ("scheduler", "interop-cluster"),
@@ -78,6 +79,18 @@ pub struct InteropOptions {
     /// For the suite `gfs2-mixed`: run this implementation on every node, as a reference
     #[arg(long, value_name = "IMPLEMENTATION", value_parser = ["kernel", "lockstep"])]
     all_nodes: Option<String>,
+    /// For the suite `fstests`: a tree of fstests that has been built
+    #[arg(long, value_name = "DIR")]
+    built: Option<PathBuf>,
+    /// For the suite `fstests`: do not repeat the tests that this build has already finished
+    #[arg(long, requires = "built")]
+    resume: bool,
+    /// For the suite `fstests`: do not start the original; use its recorded results
+    #[arg(long, requires = "built")]
+    no_original: bool,
+    /// For the suite `fstests`: the time limit of each test [default: 900]
+    #[arg(long, value_name = "SECONDS", requires = "built")]
+    time_limit: Option<u64>,
     /// Run one share of the scenarios; 1/2 and 2/2 can run in parallel
     #[arg(long, value_name = "PART/PARTS", default_value = "1/1")]
     partition: String,
@@ -165,6 +178,13 @@ fn scenarios(workspace: &Workspace, name: Option<&str>, options: &InteropOptions
     }
     if let Some(implementation) = all_nodes {
         interop.args(["--all-nodes", implementation]);
+    }
+    if let Some(tree) = &options.built {
+        interop.arg("--built").arg(tree);
+        interop
+            .args(options.resume.then_some("--resume"))
+            .args(options.no_original.then_some("--no-original"));
+        interop.args(options.time_limit.map(|seconds| format!("--time-limit={seconds}")));
     }
     if let Some(seeds) = seeds {
         interop.args(["--seeds", &seeds.to_string(), "--from", &from.to_string()]);

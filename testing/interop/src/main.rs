@@ -8,8 +8,8 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 use history::{Event, Work};
 use interop::scenario::{Partition, Selection};
-use interop::suites::SUITES;
 use interop::suites::gfs2_mixed::{self, Implementation};
+use interop::suites::{SUITES, fstests};
 use interop::uml;
 
 #[derive(Parser)]
@@ -52,6 +52,8 @@ struct Cli {
     /// For `gfs2-mixed`: run this implementation on every node, as a reference
     #[arg(long, value_name = "IMPLEMENTATION")]
     all_nodes: Option<Implementation>,
+    #[command(flatten)]
+    fstests: fstests::Options,
     /// Run only this share of the scenarios; 1/3, 2/3 and 3/3 can run in parallel
     #[arg(long, value_name = "PART/PARTS", default_value = "1/1")]
     partition: Partition,
@@ -133,6 +135,7 @@ fn main() -> ExitCode {
         seeds,
         from,
         all_nodes,
+        fstests,
         partition,
         ..
     } = cli;
@@ -142,6 +145,10 @@ fn main() -> ExitCode {
     }
     if all_nodes.is_some() && suite.name != "gfs2-mixed" {
         eprintln!("interop: --all-nodes is an option of the suite `gfs2-mixed`");
+        return ExitCode::from(2);
+    }
+    if fstests.built.is_some() && suite.name != "fstests" {
+        eprintln!("interop: --built is an option of the suite `fstests`");
         return ExitCode::from(2);
     }
     let seeds: Option<Range<u64>> = seeds.map(|count| from..from.saturating_add(count));
@@ -156,6 +163,7 @@ fn main() -> ExitCode {
         write_fixtures,
         seeds,
         all_nodes,
+        fstests,
         partition,
     };
     match (suite.run)(&selection) {

@@ -21,6 +21,11 @@ fn directory() -> anyhow::Result<PathBuf> {
     Ok(std::env::current_exe()?.ancestors().nth(2).context("the build directory")?.join("guest"))
 }
 
+/// The guest's kernel, which exists after [`install`].
+pub(crate) fn kernel() -> anyhow::Result<PathBuf> {
+    Ok(directory()?.join("vmlinuz"))
+}
+
 /// Downloads the guest unless it is there. Call it before entering a private network.
 pub fn install() -> anyhow::Result<()> {
     let directory: PathBuf = directory()?;

@@ -8,6 +8,7 @@ use std::time::Instant;
 
 use crate::lockstep;
 use crate::subprocess;
+use crate::suites::fstests;
 use crate::suites::gfs2_mixed::Implementation;
 
 /// One test, which runs on its suite's shared context `C`.
@@ -87,6 +88,8 @@ pub struct Selection {
     pub seeds: Option<Range<u64>>,
     /// For the suite `gfs2-mixed`: the one implementation that replaces both in every scenario.
     pub all_nodes: Option<Implementation>,
+    /// The options of the suite `fstests`.
+    pub fstests: fstests::Options,
     /// This process's share of the selected scenarios.
     pub partition: Partition,
 }
@@ -217,6 +220,7 @@ mod tests {
                 write_fixtures: None,
                 seeds: None,
                 all_nodes: None,
+                fstests: Default::default(),
                 partition: "1/1".parse().unwrap(),
             };
             assert_eq!(run(&scenarios, &selection, || Ok(())).unwrap(), expected, "--only {only}");

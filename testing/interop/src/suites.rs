@@ -3,6 +3,7 @@
 mod cluster;
 mod drbd;
 mod drbdmeta;
+pub mod fstests;
 mod gfs2;
 mod gfs2_kernels;
 pub mod gfs2_mixed;
@@ -100,6 +101,11 @@ pub const SUITES: &[Suite] = &[
         name: "gfs2-mixed",
         against: "kernel nodes with Corosync and dlm_controld, on one GFS2 together with Lockstep's",
         run: gfs2_mixed::run,
+    },
+    Suite {
+        name: "fstests",
+        against: "fstests' generic/quick, on Lockstep, the kernel's GFS2 and GlusterFS (`--built DIR`)",
+        run: fstests::run,
     },
     Suite {
         name: "locks",

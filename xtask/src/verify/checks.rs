@@ -49,8 +49,9 @@ pub fn interop(workspace: &Workspace, tier: Tier, tally: &mut Tally) -> anyhow::
     let selections: Vec<(&str, &str)> = match tier {
         Tier::Default => DEFAULT_INTEROP.to_vec(),
         Tier::Full => {
-            // `gluster-tests` needs GlusterFS's source tree, and has no quick selection.
-            let suites = suite::INTEROP.iter().filter(|(suite, _)| *suite != "gluster-tests");
+            // These two run tests from a tree that the user provides.
+            let suites =
+                suite::INTEROP.iter().filter(|(suite, _)| !["gluster-tests", "fstests"].contains(suite));
             suites.map(|(suite, _)| (*suite, "")).collect()
         }
     };

@@ -1,0 +1,76 @@
+//! The tests of `generic/quick` in a tree of fstests, and what each needs.
+
+use std::fs;
+use std::path::Path;
+
+use anyhow::{Context, ensure};
+
+/// Texts by which a test shows that it changes or reads state of the whole kernel.
+const KERNEL_STATE: &[&str] = &[
+    "drop_caches",
+    "open_by_handle",
+    "sysctl",
+    "> /proc/sys",
+    "swapon",
+    "_require_scratch_swapfile",
+    "_require_check_dmesg",
+    "_require_hugepages",
+    "_require_loop",
+    "_require_scsi_debug",
+];
+
+/// Texts by which a test shows that it stacks device-mapper on the scratch device.
+const DEVICE_MAPPER: &[&str] = &["_require_dm_target", "_require_log_writes"];
+
+const STRESS: &[&str] = &["fsstress", "fsx", "FSX", "_require_fio", " stress", " enospc"];
+
+/// One test of the group.
+pub struct Test {
+    /// The name below tests/generic, such as `003`.
+    pub number: String,
+    pub uses_kernel_state: bool,
+    pub uses_device_mapper: bool,
+    pub is_stress: bool,
+}
+
+impl Test {
+    /// Classifies a test by its script.
+    pub fn new(number: &str, script: &str) -> Self {
+        let code = script.lines().filter(|line| !line.trim_start().starts_with('#'));
+        let mentions = |texts: &[&str]| code.clone().any(|line| texts.iter().any(|text| line.contains(text)));
+        Self {
+            number: number.to_owned(),
+            uses_kernel_state: mentions(KERNEL_STATE),
+            uses_device_mapper: mentions(DEVICE_MAPPER),
+            is_stress: mentions(STRESS),
+        }
+    }
+
+    /// The name by which `check` knows the test.
+    pub fn name(&self) -> String {
+        format!("generic/{}", self.number)
+    }
+}
+
+/// Reads the group from a built tree.
+pub fn quick_tests(tree: &Path) -> anyhow::Result<Vec<Test>> {
+    for file in ["check", "ltp/fsstress", "tests/generic/group.list"] {
+        ensure!(
+            tree.join(file).is_file(),
+            "{} is not a built tree of fstests: it lacks {file}",
+            tree.display()
+        );
+    }
+    let read = |name: &str| {
+        let path = tree.join("tests/generic").join(name);
+        let bytes = fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
+        anyhow::Ok(String::from_utf8_lossy(&bytes).into_owned())
+    };
+    let groups = read("group.list")?;
+    let members = groups.lines().filter_map(|line| {
+        let mut words = line.split_whitespace();
+        let number = words.next().filter(|word| word.bytes().all(|byte| byte.is_ascii_digit()))?;
+        words.any(|group| group == "quick").then_some(number)
+    });
+    members.map(|number| Ok(Test::new(number, &read(number)?))).collect()
+}

@@ -1,0 +1,33 @@
+//! The tests that Lockstep cannot pass because of a limit of FUSE.
+
+use super::catalog::Test;
+use super::target::Product;
+use super::transcript::Outcome;
+
+/// Tests that one limit affects. A volume has none, because the original's client also uses FUSE.
+struct Limit {
+    /// Beginnings of the reasons with which tests decline.
+    declined: &'static [&'static str],
+    /// The tests that start and then fail.
+    failed: &'static [&'static str],
+    explanation: &'static str,
+}
+
+const GFS2_LIMITS: &[Limit] = &[
+    Limit { declined: &["xfs_io fiemap "], failed: &[], explanation: "FUSE does not pass on FS_IOC_FIEMAP" },
+    Limit {
+        declined: &["gfs2 does not support freezing"],
+        failed: &[],
+        explanation: "FUSE does not pass on FIFREEZE",
+    },
+];
+
+/// Returns the limit that explains Lockstep's outcome of a test.
+pub fn find(product: Product, test: &Test, outcome: &Outcome) -> Option<&'static str> {
+    let applies = |limit: &&Limit| match outcome {
+        Outcome::Passed | Outcome::TimedOut => false,
+        Outcome::Declined(reason) => limit.declined.iter().any(|start| reason.starts_with(start)),
+        Outcome::Failed(_) => limit.failed.contains(&test.number.as_str()),
+    };
+    GFS2_LIMITS.iter().filter(|_| product == Product::Gfs2).find(applies).map(|limit| limit.explanation)
+}
