@@ -46,7 +46,7 @@ const WITH_VALUE: [&str; 22] = [
 ];
 
 /// The options that take a value only after `=`, and have the name of a mount option.
-const SWITCHES: [&str; 21] = [
+const SWITCHES: [&str; 22] = [
     "acl",
     "auto-invalidation",
     "aux-gfid-mount",
@@ -61,6 +61,7 @@ const SWITCHES: [&str; 21] = [
     "kernel-writeback-cache",
     "localtime-logging",
     "no-root-squash",
+    "partial-listings",
     "resolve-gids",
     "secure-mgmt",
     "selinux",

@@ -80,6 +80,8 @@ pub struct Options {
     pub direct_io: bool,
     /// `use-readdirp`: a listing gives the kernel the attributes of its entries.
     pub lists_attributes: bool,
+    /// `partial-listings`: a listing that lacks a subvolume ends without an error.
+    pub allows_partial_listings: bool,
     /// `lru-limit`: the number of unused inodes that the kernel may cache; 0 for no limit.
     pub inodes_max: usize,
 }
@@ -383,9 +385,9 @@ impl Handler {
                 let fh = self.directories.add(request.unique, request.node, args.flags, opened);
                 Ok(Answer::Opened(OpenOut { fh, ..OpenOut::default() }))
             }
-            Operation::Readdir(read) => self.list(caller, volume, read, None).await,
+            Operation::Readdir(read) => self.list(caller, volume, (request.node, read), None).await,
             Operation::Readdirplus(read) => {
-                self.list(caller, volume, read, Some((pending, request.node, &inode))).await
+                self.list(caller, volume, (request.node, read), Some((pending, request.node, &inode))).await
             }
             Operation::Statfs => self.statfs(caller, volume, inode).await,
             Operation::Getxattr(..)

@@ -55,6 +55,8 @@ pub enum Setting {
     OomScore(i16),
     /// `io_uring`: receive FUSE requests through io_uring.
     OverIoUring,
+    /// `partial-listings`: whether a listing that lacks a subvolume ends without an error.
+    PartialListings(bool),
     /// `server-port=`: the port of glusterd.
     Port(u16),
     /// `use-readdirp=`: whether a listing also gives the kernel the attributes of its entries.

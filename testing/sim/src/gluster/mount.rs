@@ -283,7 +283,7 @@ impl Mount {
     /// Lists a directory through this simulated client, and checks the listing against the history of
     /// operations. Returns each one-letter name with the inode that READDIRPLUS would supply.
     pub async fn list(&self, directory: &Found) -> Result<Vec<(char, Option<Id>)>, Errno> {
-        let (view, epoch) = (self.view(directory), self.transport.epoch());
+        let view = self.view(directory);
         let listing = self.volume.open_dir(Arc::clone(&directory.inode))?;
         let mut names = Vec::new();
         let mut more = Ok(true);
@@ -301,9 +301,6 @@ impl Mount {
         }
         self.volume.close_dir(&listing).await;
         more?;
-        // Like upstream's, a listing omits unreachable subvolumes.
-        let is_whole = self.transport.epoch() == epoch
-            && self.world().links[self.transport.client].to.iter().all(Option::is_some);
         // A listing comes from one brick, and nothing marks a brick that has lost names in a power cut.
         if self.world().had_power_cut && self.world().injects_faults {
             return Ok(names);
@@ -325,7 +322,7 @@ impl Mount {
                         "readdir has {key:?}"
                     );
                 }
-                None if is_whole && !self.world().may_be_half_healed(key, view) => {
+                None if !self.world().may_be_half_healed(key, view) => {
                     self.observe("readdir", key, view, NOTHING)
                 }
                 None => {}

@@ -138,20 +138,12 @@ impl DisperseSet {
     ) -> Result<RawReply, Errno> {
         let mut directory: OpenDirectory = locked(&self.directories.0).remove(&read.fd).ok_or(Errno::BADF)?;
         let outcome: Result<RawReply, Errno> = self.next_page(caller, read, &mut directory).await;
-        let has_begun: bool = directory.source.is_some() || !directory.returned.is_empty();
         locked(&self.directories.0).insert(read.fd, directory);
         if outcome.is_err() {
-            // DHT does not close a directory after an error.
+            // A listing cannot continue after an error.
             self.release_directory(read.fd)?;
         }
-        // DHT skips the rest of a subvolume that is down, which would pass a partial listing off as whole.
-        outcome.map_err(|errno| {
-            if errno == Errno::NOTCONN && has_begun && self.connection().is_some() {
-                Errno::IO
-            } else {
-                errno
-            }
-        })
+        outcome
     }
 
     async fn next_page(

@@ -83,8 +83,7 @@ impl DirStream {
 #[derive(Debug, Default)]
 pub(super) struct Cursor {
     subvolume: usize,
-    /// The replica being read and its descriptor for the directory.
-    open: Option<(usize, i64)>,
+    open: Option<OpenCopy>,
     /// The offset for the next READDIRP request to the replica from which the directory is being listed.
     offset: u64,
     /// The position in the directory listing, counted from 0, of the first entry in the buffered batch.
@@ -94,6 +93,17 @@ pub(super) struct Cursor {
     /// The last batch of directory entries came from a lease cache, and held all of its subvolume's entries.
     was_whole: bool,
     wants_only_names: bool,
+    /// Why entries are missing. It is reported in place of the end of the directory.
+    failure: Option<Errno>,
+}
+
+/// The replica that is being read.
+#[derive(Clone, Copy, Debug)]
+struct OpenCopy {
+    member: usize,
+    fd: i64,
+    /// The connection on which `fd` is valid. A later one may give the number to another directory.
+    connection: Option<u32>,
 }
 
 impl Cursor {
@@ -119,7 +129,8 @@ impl Volume {
     /// ends. Returns false at the end of the directory.
     ///
     /// # Errors
-    /// The bricks' error.
+    /// The bricks' error. A listing that lacks entries, because a subvolume is down or a brick was lost while it was
+    /// being read, fails with ENOTCONN after the other subvolumes' entries.
     pub async fn read_dir(
         &self,
         caller: &Caller<'_>,
@@ -128,7 +139,7 @@ impl Volume {
         mut take: impl FnMut(u64, &DirEntry) -> bool,
     ) -> Result<bool, Errno> {
         let mut cursor = listing.cursor.lock().await;
-        if number < cursor.first {
+        if number < cursor.first || number == 0 {
             self.close_cursor(&listing.directory, &mut cursor);
             *cursor = Cursor { wants_only_names: cursor.wants_only_names, ..Cursor::default() };
         }
@@ -178,10 +189,16 @@ impl Volume {
     }
 
     pub(super) fn close_cursor(&self, directory: &Inode, cursor: &mut Cursor) {
-        if let Some((member, fd)) = cursor.open.take() {
+        if let Some(OpenCopy { member, fd, connection }) = cursor.open.take()
+            && (self.dispersal.is_some() || connection == self.connection_to(cursor.subvolume, member))
+        {
             let request = |_| Request::ReleaseDir(Release { gfid: directory.gfid, fd, ..Release::default() });
             self.subvolumes[cursor.subvolume].send(BrickSet::one(member), &Caller::default(), request);
         }
+    }
+
+    fn connection_to(&self, at: usize, member: usize) -> Option<u32> {
+        self.subvolumes[at].snapshot_connections().connections[member]
     }
 
     /// Loads the next batch of visible entries. Returns false at the end of the directory.
@@ -216,8 +233,11 @@ impl Volume {
                     }
                     continue;
                 }
-                // If a subvolume is down, list the others anyway.
-                Ok(None) | Err(Errno::NOTCONN) => {}
+                Ok(None) => {}
+                Err(errno) if errno == Errno::NOTCONN || cursor.open.is_some() => {
+                    self.close_cursor(directory, cursor);
+                    cursor.failure = Some(errno);
+                }
                 // A new subvolume does not have every directory yet.
                 Err(Errno::NOENT | Errno::STALE) if layout.ranges[cursor.subvolume].is_none() => {}
                 Err(errno) => return Err(errno),
@@ -230,26 +250,28 @@ impl Volume {
                 cursor.subvolume = 0;
             }
         }
-        while self.subvolumes.iter().all(|subvolume| subvolume.is_connected())
+        while cursor.failure.is_none()
             && let Some(name) = cursor.dedup.next_unresolved()
         {
             let found = Box::pin(self.lookup_on_all(caller, Loc::Name(directory.gfid, &name))).await;
-            cursor.batch.extend(data_file_among(&found, layout.hashed_subvolume(&name)).map(|(at, file)| {
-                DirEntry {
-                    name: name.into(),
-                    kind: file.attributes.mode >> 12,
-                    is_bare: false,
-                    attributes: file.attributes.clone(),
-                    is_leased: false,
-                    is_hashed: false,
-                    at,
-                    is_link: false,
-                    is_in_migration: file.link_to.is_some(),
-                    requested: file.requested.clone(),
-                }
+            let file = data_file_among(&found, layout.hashed_subvolume(&name));
+            if file.is_none() && found.iter().any(|found| matches!(found, Err(Errno::NOTCONN))) {
+                cursor.failure = Some(Errno::NOTCONN);
+            }
+            cursor.batch.extend(file.map(|(at, file)| DirEntry {
+                name: name.into(),
+                kind: file.attributes.mode >> 12,
+                is_bare: false,
+                attributes: file.attributes.clone(),
+                is_leased: false,
+                is_hashed: false,
+                at,
+                is_link: false,
+                is_in_migration: file.link_to.is_some(),
+                requested: file.requested.clone(),
             }));
         }
-        Ok(!cursor.batch.is_empty())
+        if cursor.batch.is_empty() { cursor.failure.map_or(Ok(false), Err) } else { Ok(true) }
     }
 
     /// Reads the next batch of directory entries from the cursor's subvolume. Uses the lease cache if that
@@ -307,13 +329,17 @@ impl Volume {
     ) -> Result<Option<Vec<DirEntry>>, Errno> {
         let (at, gfid) = (cursor.subvolume, directory.gfid);
         let subvolume = &self.subvolumes[at];
-        let (member, fd) = match cursor.open {
+        let OpenCopy { member, fd, .. } = match cursor.open {
+            Some(open) if open.connection != self.connection_to(at, open.member) => {
+                return Err(Errno::NOTCONN);
+            }
             Some(open) => open,
             None => {
                 let request = |_| Request::OpenDir(OpenDir { gfid, ..OpenDir::default() });
                 let (member, answer) =
                     subvolume.read_from(directory, caller, TransactionType::Data, request).await?;
-                *cursor.open.insert((member, answer.decode::<Reply<'_, OpenedFd>>()?.0.body.fd))
+                let fd = answer.decode::<Reply<'_, OpenedFd>>()?.0.body.fd;
+                *cursor.open.insert(OpenCopy { member, fd, connection: self.connection_to(at, member) })
             }
         };
         let is_bare: bool = self.lists_bare(cursor);

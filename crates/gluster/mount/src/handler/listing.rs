@@ -19,6 +19,9 @@ const DOTS: [&str; 2] = [".", ".."];
 /// The inode number of an entry whose inode is not known (`FUSE_UNKNOWN_INO`).
 const UNKNOWN_INO: u64 = 0xffff_ffff;
 
+/// How often one request starts the listing again after it has lost a brick.
+const RESTARTS_MAX: usize = 2;
+
 /// The extra context of a READDIRPLUS: the pending reply, and the directory's node ID and inode.
 type Plus<'a> = (&'a PendingReply, u64, &'a Inode);
 
@@ -28,14 +31,30 @@ impl Handler {
         Ok(if self.options.lists_attributes { stream } else { stream.names_only() })
     }
 
-    /// The open directory for the FUSE handle `fh`. If the previous daemon process opened it, it is reopened
-    /// first.
-    async fn directory(&self, volume: &Arc<FileSystem>, fh: u64) -> Result<Arc<Open<DirStream>>, Errno> {
-        if let Some((node, _)) = self.directories.inherited(fh) {
-            let handle = self.open_directory(volume, self.inode(volume, node).await?)?;
-            self.directories.replace(fh, Open { volume: Arc::clone(volume), handle });
+    /// The open directory for the FUSE handle `fh`. It is reopened first if it is from the previous daemon process, or
+    /// from an earlier graph, which may lack a subvolume.
+    async fn directory(
+        &self,
+        volume: &Arc<FileSystem>,
+        node: u64,
+        fh: u64,
+    ) -> Result<Arc<Open<DirStream>>, Errno> {
+        if self.directories.inherited(fh).is_some() || !Arc::ptr_eq(&self.directories.get(fh)?.volume, volume)
+        {
+            self.reopen_directory(volume, node, fh).await?;
         }
         self.directories.get(fh)
+    }
+
+    /// Lists the directory from the start again, without the names that the kernel already has.
+    async fn reopen_directory(&self, volume: &Arc<FileSystem>, node: u64, fh: u64) -> Result<(), Errno> {
+        let handle = self.open_directory(volume, self.inode(volume, node).await?)?;
+        if let Ok(old) = self.directories.get(fh) {
+            old.volume.close_dir(&old.handle).await;
+        }
+        self.directories.replace(fh, Open { volume: Arc::clone(volume), handle });
+        locked(&self.positions).restart(fh);
+        Ok(())
     }
 
     pub(super) async fn release_directory(&self, fh: u64) {
@@ -50,11 +69,45 @@ impl Handler {
         &self,
         caller: &Caller<'_>,
         volume: &Arc<FileSystem>,
-        read: &ReadIn,
+        (node, read): (u64, &ReadIn),
         plus: Option<Plus<'_>>,
     ) -> Outcome {
-        let listing = self.directory(volume, read.fh).await?;
-        let mut out = Directory::new(read.size);
+        let (mut out, mut restarts) = (Directory::new(read.size), 0);
+        loop {
+            match self.fill(caller, volume, (node, read), plus, &mut out).await {
+                Ok(()) => break,
+                // The next request meets the error again.
+                Err(_) if !out.as_bytes().is_empty() => break,
+                // Another replica has the entries, or the subvolume has returned.
+                Err(Errno::NOTCONN)
+                    if restarts < RESTARTS_MAX && volume.unavailable_subvolumes().is_empty() =>
+                {
+                    restarts += 1;
+                    Box::pin(self.reopen_directory(volume, node, read.fh)).await?;
+                }
+                Err(Errno::NOTCONN)
+                    if self.options.allows_partial_listings && volume.has_available_subvolume() =>
+                {
+                    break;
+                }
+                // readdir(3) would take ENOENT for the end of the directory.
+                Err(Errno::NOENT) => return Err(Errno::STALE),
+                Err(errno) => return Err(errno),
+            }
+        }
+        Ok(Answer::Bytes(out.into_bytes()))
+    }
+
+    /// Adds entries to `out` until it is full or the directory ends.
+    async fn fill(
+        &self,
+        caller: &Caller<'_>,
+        volume: &Arc<FileSystem>,
+        (node, read): (u64, &ReadIn),
+        plus: Option<Plus<'_>>,
+        out: &mut Directory,
+    ) -> Result<(), Errno> {
+        let listing = self.directory(volume, node, read.fh).await?;
         let mut push = |entry: &Entry<'_>, known: &EntryOut| {
             if plus.is_some() { out.push_plus(known, entry) } else { out.push(entry) }
         };
@@ -68,15 +121,14 @@ impl Handler {
         while has_room {
             let mut next = None;
             let take = |_, named: &DirEntry| next.replace(named.clone()).is_some();
-            listing.volume.read_dir(caller, &listing.handle, index, take).await.map_err(to_fuse_errno)?;
+            volume.read_dir(caller, &listing.handle, index, take).await.map_err(to_fuse_errno)?;
             let Some(named) = next else { break };
             let position = resumed.base + index;
             index += 1;
             if resumed.skips(&named.name) {
                 continue;
             }
-            // An earlier graph numbers its subvolumes differently.
-            let known = match plus.filter(|_| Arc::ptr_eq(volume, &listing.volume)) {
+            let known = match plus {
                 Some(plus) => self.entry_of(caller, volume, plus, &named).await.unwrap_or_default(),
                 None => EntryOut::default(),
             };
@@ -94,7 +146,7 @@ impl Handler {
                 self.nodes.forget(known.nodeid, 1);
             }
         }
-        Ok(Answer::Bytes(out.into_bytes()))
+        Ok(())
     }
 
     /// The attributes to return with a directory entry in a READDIRPLUS reply, or `None` if they might be

@@ -1,6 +1,6 @@
-//! Lets a directory listing continue across a restart of the daemon.
+//! Lets a directory listing continue across a restart of the daemon, a graph switch or the loss of a brick.
 //!
-//! A successor lists from the start, perhaps from another replica and after names have changed, so an offset
+//! It then lists from the start, perhaps from another replica and after names have changed, so an offset
 //! alone would skip or repeat names. Instead it omits the names that were delivered before the offset.
 
 use std::sync::Arc;
@@ -64,6 +64,11 @@ impl Positions {
         // With no delivered names, the position comes from another handle or from the kernel's cache.
         let base = if delivered.is_empty() { 0 } else { position };
         Arc::clone(stream.resumed.insert(Arc::new(Resumed { base, delivered })))
+    }
+
+    /// Makes the next [`Self::seek`] resume the listing, because its stream starts again.
+    pub fn restart(&mut self, fh: u64) {
+        self.streams.entry(fh).or_default().resumed = None;
     }
 
     /// Records that `name` was returned to the kernel at `position`.

@@ -43,6 +43,8 @@ fn is_idempotent(operation: &Operation<'_>) -> bool {
         | Operation::Setattr(_)
         | Operation::Getxattr(..)
         | Operation::Readlink
+        | Operation::Readdir(_)
+        | Operation::Readdirplus(_)
         | Operation::Open(_)
         | Operation::Read(_)
         | Operation::Fallocate(_)

@@ -166,6 +166,12 @@ pub static TABLE: Table<Setting> = Table::new(&[
         "Give the kernel attributes with a listing (default yes)",
         |value| own(Setting::ReadDirPlus(boolean(value) != Some(false))),
     ),
+    Row::implemented(
+        "partial-listings[=yes|no]",
+        "While a subvolume is down, list directories without its files and without an error, as the original does. \
+         Programs then take those files for deleted: rsync --delete removes them from its copy",
+        |value| own(Setting::PartialListings(switch(value)?)),
+    ),
     Row::implemented("enable-ino32", "Show 32-bit inode numbers, which are not unique", |_| {
         own(Setting::Ino32)
     }),
