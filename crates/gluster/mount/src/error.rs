@@ -2,6 +2,7 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use gluster_client::Errno;
 
@@ -37,6 +38,11 @@ pub enum DaemonError {
     /// The mount's root cannot be looked up, and `bricks` describes the disconnected bricks.
     #[error("{cause} ({bricks})")]
     RootWithBricksDown { cause: RootError, bricks: String },
+    /// A new mount has waited for as long as `connect-timeout` allows.
+    #[error("gave up after {} s (connect-timeout): {cause}", limit.as_secs_f64())]
+    ConnectTimeout { limit: Duration, cause: Box<Self> },
+    #[error("interrupted while waiting for the volume")]
+    Interrupted,
     #[error("mount(2): {0}")]
     Mount(io::Error),
     #[error(

@@ -76,6 +76,10 @@ pub struct MountRequest {
     pub log_level: LevelFilter,
     /// `defer-connect`: mount even if the volume's root cannot be reached.
     pub defers_connect: bool,
+    /// `connect-timeout`, if it is given.
+    pub connect_timeout: Option<Duration>,
+    /// `_netdev`.
+    pub needs_network: bool,
     /// `no-root-squash`: send the pid of an internal client.
     pub is_squash_exempt: bool,
     /// `mount -f`: check the arguments, but do not mount.
@@ -126,6 +130,8 @@ impl MountRequest {
             },
             overrides: Overrides::default(),
             defers_connect: false,
+            connect_timeout: None,
+            needs_network: options.split(',').any(|option| option == "_netdev"),
             is_squash_exempt: false,
             is_dry,
             cache_bytes: 64 << 20,
@@ -182,6 +188,7 @@ impl MountRequest {
             Setting::CongestionThreshold(count) => self.congestion_threshold = Some(count),
             Setting::DeferEntries => self.burst_length = self.burst_length.or(Some(BURST_LENGTH)),
             Setting::DeferEntriesAfter(count) => self.burst_length = Some(count),
+            Setting::ConnectTimeout(time) => self.connect_timeout = Some(time),
             Setting::CopyThreads(count) => self.copy_threads = count.into(),
             Setting::DeferConnect => self.defers_connect = true,
             Setting::DirectIo(is_on) => self.options.direct_io = is_on,

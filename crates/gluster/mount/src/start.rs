@@ -171,7 +171,7 @@ fn check_and_launch(request: &MountRequest, daemon: &[&str], words: &[String]) -
     }
     let mut command = daemon_command(&request.directory).map_err(start_failure)?;
     command.args(daemon).args(words);
-    launch(command, |_| ())
+    launch(command, |what| eprintln!("{PROGRAM}: {}: waiting {what}", request.source))
 }
 
 /// Whether a GlusterFS volume is mounted on `directory`.

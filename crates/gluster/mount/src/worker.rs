@@ -2,6 +2,7 @@
 
 mod attach;
 mod follower;
+mod startup;
 
 use std::io;
 use std::path::Path;
@@ -10,7 +11,7 @@ use std::time::Duration;
 
 use fuse::abi::InitFlags;
 use futures_executor::block_on;
-use gluster_client::{FileSystem, Inode, Resources, Spawner, inodes_to_reclaim};
+use gluster_client::{Errno, FileSystem, Inode, Resources, Spawner, inodes_to_reclaim};
 use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, ROOT};
 use mount_options::Mistake;
@@ -32,6 +33,7 @@ use crate::volfile::{self, Volfile};
 use crate::write_buffers::WriteBuffers;
 use attach::attach;
 use follower::VolfileFollower;
+use startup::{FOR_BRICKS, FOR_VOLFILE, StartupWait};
 
 /// How often the mount's status is sampled, which bounds how soon a silent server becomes an event. A lost
 /// connection is reported at once.
@@ -39,12 +41,13 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Mounts the volume or takes it over from a predecessor, and serves it until it is unmounted.
 pub fn serve(request: &MountRequest) -> Result<(), DaemonError> {
-    let signals = Signals::new([SIGINT, SIGTERM, SIGUSR1]).map_err(DaemonError::Signals)?;
+    let mut signals = Signals::new([SIGINT, SIGTERM, SIGUSR1]).map_err(DaemonError::Signals)?;
     let mut store = HandoverStore::open().map_err(DaemonError::Supervisor)?;
     let _ = MOUNT_ID.set(store.mount_id().map_err(DaemonError::Supervisor)?);
     let _ = BRICK_PORTS.set(store.table("ports").map_err(DaemonError::Supervisor)?.into());
-    let text =
-        store.volfile().map_err(DaemonError::Supervisor)?.map_or_else(|| fetch_volfile(request), Ok)?;
+    let mut wait = StartupWait::new(request, store.is_successor, &mut signals);
+    let stored = store.volfile().map_err(DaemonError::Supervisor)?;
+    let text = stored.map_or_else(|| fetch_volfile(request, &mut wait), Ok)?;
     let read = if store.is_successor { Volfile::read_structure } else { Volfile::read };
     let volfile: Volfile = read(&text, &request.overrides)?;
     store.save_volfile(&text).map_err(DaemonError::Supervisor)?;
@@ -68,7 +71,7 @@ pub fn serve(request: &MountRequest) -> Result<(), DaemonError> {
     let (spawner, background) = Spawner::new();
     let resources: Resources =
         Resources { spawner, buffers: Arc::new(buffers), defers_after: request.defers_after() };
-    let (volume, subdirectory) = connect(&request.subdirectory, &volfile, &connections, &store, &resources)?;
+    let (volume, subdirectory) = connect(request, &volfile, &connections, &store, &resources, &mut wait)?;
     let (server, root) = match store.session().map_err(DaemonError::Resume)? {
         Some(server) if server.negotiated().flags.contains(InitFlags::OVER_IO_URING) => {
             // The kernel cannot resend the requests that a ring has delivered. What was acknowledged is not lost.
@@ -78,7 +81,7 @@ pub fn serve(request: &MountRequest) -> Result<(), DaemonError> {
         }
         Some(server) => (server, None),
         None => {
-            let root: Gfid = root_or_deferred(request, &volume, subdirectory, &connections)?;
+            let root: Gfid = root_or_deferred(request, &volume, subdirectory, &connections, &mut wait)?;
             (attach(request, volfile.is_read_only())?, Some(root))
         }
     };
@@ -146,16 +149,25 @@ fn register_status(
 /// The client requests only the subdirectory if the bricks refuse the whole volume. It prefers the whole
 /// volume, because it can then create the parent directories on new bricks, and gets leases.
 fn connect<'a>(
-    subdirectory: &'a str,
+    request: &'a MountRequest,
     volfile: &Volfile,
     connections: &Arc<BrickConnections>,
     store: &HandoverStore,
     resources: &Resources,
+    wait: &mut StartupWait<'_>,
 ) -> Result<(Arc<FileSystem>, &'a str), DaemonError> {
+    let mut build = || -> Result<Arc<FileSystem>, DaemonError> {
+        let (volume, _) = volfile.build_for_mount(connections, resources)?;
+        if !can_defer(request) {
+            wait.await_subvolumes(&volume, connections)?;
+        }
+        Ok(volume)
+    };
+    let subdirectory = &*request.subdirectory;
     let path: String =
         subdirectory.split('/').filter(|name| !name.is_empty()).flat_map(|name| ["/", name]).collect();
     if !store.is_confined() {
-        let (volume, _) = volfile.build_for_mount(connections, resources)?;
+        let volume = build()?;
         if path.is_empty() || store.is_successor || !connections.is_refused() {
             return Ok((volume, subdirectory));
         }
@@ -163,51 +175,74 @@ fn connect<'a>(
         store.save_confined().map_err(DaemonError::Supervisor)?;
     }
     let _ = connections.subdirectory.set(path);
-    Ok((volfile.build_for_mount(connections, resources)?.0, ""))
+    Ok((build()?, ""))
 }
 
 /// Fetches the volfile from the first server that provides it, or reads it from the source path.
-fn fetch_volfile(request: &MountRequest) -> Result<String, DaemonError> {
+fn fetch_volfile(request: &MountRequest, wait: &mut StartupWait<'_>) -> Result<String, DaemonError> {
     if request.servers.is_empty() {
         let path: &Path = request.volfile.as_deref().unwrap_or(Path::new(&request.source));
         return volfile::load(path).map_err(DaemonError::SourceVolfile);
     }
-    let mut failures: Vec<(String, io::Error)> = Vec::new();
-    for server in &request.servers {
-        let answer = Glusterd::connect(server, request.port, request.family)
-            .and_then(|mut glusterd| glusterd.volfile(&request.volume));
-        match answer {
-            Ok(text) => return Ok(text),
-            Err(why) => failures.push((server.clone(), why)),
+    loop {
+        let mut failures: Vec<(String, io::Error)> = Vec::new();
+        for server in &request.servers {
+            let answer = Glusterd::connect(server, request.port, request.family)
+                .and_then(|mut glusterd| glusterd.volfile(&request.volume));
+            match answer {
+                Ok(text) => return Ok(text),
+                Err(why) => failures.push((server.clone(), why)),
+            }
         }
+        // An unknown volume or a refusal does not end by itself.
+        let is_final =
+            |why: &io::Error| matches!(why.kind(), io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied);
+        if failures.iter().any(|(_, why)| is_final(why)) {
+            return Err(DaemonError::NoVolfileServer(failures));
+        }
+        wait.retry_after(FOR_VOLFILE, DaemonError::NoVolfileServer(failures))?;
     }
-    Err(DaemonError::NoVolfileServer(failures))
 }
 
-/// The gfid of the mount's root. That of the volume's root is known without a brick, for `defer-connect`.
+/// Whether `defer-connect` applies. Only the gfid of the volume's root is known without a brick.
+fn can_defer(request: &MountRequest) -> bool {
+    request.defers_connect && request.subdirectory.trim_matches('/').is_empty()
+}
+
+/// The gfid of the mount's root.
 fn root_or_deferred(
     request: &MountRequest,
     volume: &FileSystem,
     subdirectory: &str,
     connections: &BrickConnections,
+    wait: &mut StartupWait<'_>,
 ) -> Result<Gfid, DaemonError> {
-    let cause: RootError = match root(volume, subdirectory) {
-        Ok(inode) => return Ok(inode.gfid),
-        Err(cause) => cause,
-    };
-    let bricks: String = connections.describe_disconnected();
-    if bricks.is_empty() {
-        return Err(DaemonError::Root(cause));
+    loop {
+        // A brick that connects during the lookup still counts as its cause.
+        let before = connections.describe_disconnected();
+        let cause = match root(volume, subdirectory) {
+            Ok(inode) => return Ok(inode.gfid),
+            Err(cause) => cause,
+        };
+        let bricks =
+            Some(connections.describe_disconnected()).filter(|now| !now.is_empty()).unwrap_or(before);
+        if bricks.is_empty() {
+            return Err(DaemonError::Root(cause));
+        }
+        let may_pass = matches!(
+            cause,
+            RootError::VolumeRoot(_) | RootError::Subdirectory { errno: Errno::NOTCONN | Errno::IO, .. }
+        );
+        let error = DaemonError::RootWithBricksDown { cause, bricks };
+        if !may_pass || connections.is_refused() {
+            return Err(error);
+        }
+        if can_defer(request) {
+            tracing::warn!("requests will fail until enough bricks are connected: {error}");
+            return Ok(ROOT);
+        }
+        wait.retry_after(FOR_BRICKS, error)?;
     }
-    let error: DaemonError = DaemonError::RootWithBricksDown { cause, bricks };
-    if !request.defers_connect
-        || connections.is_refused()
-        || !request.subdirectory.trim_matches('/').is_empty()
-    {
-        return Err(error);
-    }
-    tracing::warn!("requests will fail until enough bricks are connected: {error}");
-    Ok(ROOT)
 }
 
 /// Looks up the directory that becomes the mount's root.

@@ -25,6 +25,8 @@ pub enum Setting {
     Capabilities(bool),
     /// `congestion-threshold=`: the number of background requests at which the kernel stops reading ahead.
     CongestionThreshold(u16),
+    /// `connect-timeout=`: how long a new mount waits for a volfile server and for enough bricks.
+    ConnectTimeout(Duration),
     /// `copy-threads=`: the threads for large reads and writes.
     CopyThreads(u8),
     /// `defer-connect`: mount even if the volume's root cannot be reached.

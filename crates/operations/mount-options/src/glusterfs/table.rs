@@ -133,6 +133,12 @@ pub static TABLE: Table<Setting> = Table::new(&[
         own(Setting::SeLinux(switch(value)?))
     }),
     Row::implemented(
+        "connect-timeout=SECONDS",
+        "Wait this long for a volfile server and for a quorum of bricks (default 75 for a line of fstab, a mount \
+         unit or with _netdev, otherwise 0)",
+        |value| own(Setting::ConnectTimeout(seconds(value)?)),
+    ),
+    Row::implemented(
         "defer-connect",
         "Mount without enough bricks; requests fail until they connect",
         |_| own(Setting::DeferConnect),
