@@ -204,13 +204,15 @@ impl Mount {
 
     pub async fn lookup(&self, parent: &Found, name: char) -> Result<Option<Found>, Errno> {
         let at = self.now();
-        let (key, view) = (Key::Name(parent.id(), name), View::since(at));
+        let (key, view, epoch) = (Key::Name(parent.id(), name), View::since(at), self.transport.epoch());
         match self.volume.lookup(&self.caller, &parent.inode, &[name as u8]).await {
             Ok((inode, attributes)) => {
                 self.observe("lookup", key, view, id(&inode.gfid));
                 self.observe_attributes("lookup", &inode, view, &attributes);
                 Ok(Some(self.cache_inode(inode, at)))
             }
+            // A create would hide the file, as with upstream. The history cannot express that, so the application stops.
+            Err(Errno::NOENT) if self.may_overlook(key, view, epoch) => Err(Errno::NOTCONN),
             Err(Errno::NOENT) => {
                 let injects_faults = self.world().injects_faults;
                 if !(injects_faults && self.world().may_be_half_healed(key, view)) {
@@ -220,6 +222,17 @@ impl Mount {
             }
             Err(errno) => Err(errno),
         }
+    }
+
+    /// Whether a lookup that began at `epoch` may have missed a file on an unreachable subvolume, because a power cut or
+    /// an interrupted rename has left it without a link file.
+    fn may_overlook(&self, key: Key, view: View, epoch: u64) -> bool {
+        let had_outage = self.transport.epoch() != epoch || !self.volume.unavailable_subvolumes().is_empty();
+        let world = self.world();
+        had_outage
+            && world.shape.subvolumes > 1
+            && (world.had_power_cut || world.history.may_have_doubles())
+            && world.history.possible(key, view) != [NOTHING]
     }
 
     /// Whether the simulation requires a read of the inode's mode and xattrs to return the latest values. It

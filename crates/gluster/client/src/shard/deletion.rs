@@ -253,7 +253,8 @@ impl Sharding {
         let removal: Option<Removal> = locked(&self.deleter).removals.get(&file).copied();
         let mut geometry: Option<Geometry> = removal.map(|removal| removal.geometry);
         if let Some(directory) = directory
-            && let Some((marker, _)) = optional(self.volume.lookup(root, directory, name.as_bytes()).await)?
+            && let Some((marker, _)) =
+                optional(self.volume.lookup_strictly(root, directory, name.as_bytes()).await)?
         {
             let marked: Geometry = match self.decode(&marker.requested_xattrs()) {
                 Ok(Some(marked)) => marked,

@@ -140,13 +140,19 @@ impl Sharding {
         creates: bool,
     ) -> Result<Option<Arc<Inode>>, Errno> {
         let root: &Caller<'_> = &Caller::default();
-        let found = match self.volume.lookup(root, parent, wanted.name).await {
+        let make = async {
+            match self.volume.mkdir_as(root, parent, wanted.name, (0o755, 0), wanted.gfid).await {
+                Err(Errno::EXIST) => self.volume.lookup(root, parent, wanted.name).await,
+                other => other,
+            }
+        };
+        let found = match self.volume.lookup_strictly(root, parent, wanted.name).await {
             Err(Errno::NOENT) if !creates => return Ok(None),
-            Err(Errno::NOENT) => {
-                match self.volume.mkdir_as(root, parent, wanted.name, (0o755, 0), wanted.gfid).await {
-                    Err(Errno::EXIST) => self.volume.lookup(root, parent, wanted.name).await,
-                    other => other,
-                }
+            Err(Errno::NOENT) => make.await,
+            Err(Errno::NOTCONN)
+                if creates && self.volume.is_presumed_absent(root, parent.gfid, wanted.name).await =>
+            {
+                make.await
             }
             found => found,
         };
@@ -167,7 +173,7 @@ impl Sharding {
         let name: String = shard_name(file, index);
         for attempt in 0..ATTEMPTS_MAX {
             let Some(directory) = self.directory(SHARD_DIRECTORY, false).await? else { return Ok(None) };
-            match self.volume.lookup(&Caller::default(), &directory, name.as_bytes()).await {
+            match self.volume.lookup_strictly(&Caller::default(), &directory, name.as_bytes()).await {
                 Err(Errno::NOENT) => return Ok(None),
                 stale @ Err(Errno::STALE) => drop(self.check_directories(stale)),
                 // The name cannot be healed while a brick lacks the directory, which only its own lookup restores.
@@ -385,7 +391,11 @@ impl ShardedFile<'_> {
     ) -> Result<Option<Arc<Inode>>, Errno> {
         for _ in 0..ATTEMPTS_MAX {
             let resolved: (LogicalTime, u64) = (LogicalTime::now(), self.volume.transport().epoch());
-            let inode: Arc<Inode> = match (self.lookup_shard(index).await?, creation_lock) {
+            let found = match self.lookup_shard(index).await {
+                Err(Errno::NOTCONN) if creation_lock.is_some() && self.is_new_shard(index).await? => None,
+                found => found?,
+            };
+            let inode: Arc<Inode> = match (found, creation_lock) {
                 (Some((inode, _)), _) => inode,
                 (None, None) => return Ok(None),
                 (None, Some(lock)) => match self.create_shard(index, lock).await? {
@@ -398,6 +408,17 @@ impl ShardedFile<'_> {
             return Ok(Some(inode));
         }
         Err(Errno::STALE)
+    }
+
+    /// Whether a shard may be created although a subvolume is down. One that starts at the end of the file can hide no
+    /// data there.
+    async fn is_new_shard(&self, index: u64) -> Result<bool, Errno> {
+        if self.base().await?.geometry.size > index * self.hint.block_size {
+            return Ok(false);
+        }
+        let directory = self.sharding.directory(SHARD_DIRECTORY, true).await?.ok_or(Errno::IO)?;
+        let name = shard_name(self.inode.gfid, index);
+        Ok(self.volume.is_presumed_absent(&Caller::default(), directory.gfid, name.as_bytes()).await)
     }
 
     /// Looks up a shard by name. Fails with EIO if it cannot be a block of this file.

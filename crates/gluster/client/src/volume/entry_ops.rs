@@ -214,7 +214,7 @@ impl Volume {
         let name: &[u8] = placed.map_or(name, |(name, _)| name);
         let mut layout = self.layout(caller, parent).await?;
         loop {
-            let hashed = layout.hashed_subvolume(name).ok_or(Errno::IO)?;
+            let hashed = self.hashed_subvolume(&layout, name)?;
             let at: usize = match placed {
                 Some((_, at)) if !self.options.is_decommissioned[at] => at,
                 _ if kind == FILE => self.placement_of_new(&layout, hashed).await,
@@ -278,8 +278,9 @@ impl Volume {
         name: &[u8],
     ) -> Result<Iatt, Errno> {
         let mut layout = self.layout(caller, parent).await?;
+        self.prepare_parent(caller, parent, inode).await?;
         loop {
-            let hashed = layout.hashed_subvolume(name).ok_or(Errno::IO)?;
+            let hashed = self.hashed_subvolume(&layout, name)?;
             let pinned = if self.is_distributed() { Some(self.pin(inode).await?) } else { None };
             let (cached, xdata) = (inode.subvolume(), Dict::default());
             let link = self.link_on(caller, cached, inode.gfid, parent.gfid, name, &xdata);

@@ -10,6 +10,20 @@ impl Volume {
         unavailable.map(|at| self.subvolumes[at].name.as_str()).collect()
     }
 
+    /// Whether any subvolume can serve requests.
+    pub fn has_available_subvolume(&self) -> bool {
+        self.unavailable_subvolumes().len() < self.subvolumes.len()
+    }
+
+    /// Whether too few bricks of subvolume `at` are connected to serve any request.
+    pub(super) fn is_down(&self, at: usize) -> bool {
+        !self.is_served_by(at, |brick| self.transport.connection(brick).is_some())
+    }
+
+    pub(super) fn has_subvolume_down(&self) -> bool {
+        (0..self.subvolumes.len()).any(|at| self.is_down(at))
+    }
+
     /// Whether the subvolume that contains `brick` would stay available without it. `brick` is the number by
     /// which the transport identifies the brick.
     pub fn can_spare(&self, brick: usize) -> bool {

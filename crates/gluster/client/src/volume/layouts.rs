@@ -45,15 +45,22 @@ impl Volume {
     }
 
     /// The subvolumes that get a hash range in a directory, in range order, with their weights. If the
-    /// directory `is_new`, full subvolumes are left out.
-    pub(super) async fn shares(&self, gfid: Gfid, path: &[u8], is_new: bool) -> Vec<(usize, u64)> {
+    /// directory `is_new`, full subvolumes are left out. The `absent` ones always are.
+    pub(super) async fn shares(
+        &self,
+        gfid: Gfid,
+        path: &[u8],
+        is_new: bool,
+        absent: &[usize],
+    ) -> Vec<(usize, u64)> {
         let options = &self.options;
         let mut order: Vec<usize> = (0..self.subvolumes.len()).collect();
         order.sort_by_key(|at| &self.subvolumes[*at].name);
         let id = Uuid::from_bytes(gfid).to_string();
         let first = options.hash.of(if options.rotates_by_gfid { id.as_bytes() } else { path });
         order.rotate_left(first as usize % self.subvolumes.len());
-        if options.is_decommissioned.contains(&false) {
+        order.retain(|at| !absent.contains(at));
+        if order.iter().any(|at| !options.is_decommissioned[*at]) {
             order.retain(|at| !options.is_decommissioned[*at]);
         }
         if is_new && order.len() > 1 {
@@ -76,19 +83,27 @@ impl Volume {
 
     /// The layout that upstream would assign to a directory whose layout is damaged.
     pub(super) async fn new_layout(&self, gfid: Gfid, path: &[u8], commit: u32) -> Layout {
-        self.empty_layout().divided(&self.shares(gfid, path, false).await, commit)
+        self.empty_layout().divided(&self.shares(gfid, path, false, &[]).await, commit)
     }
 
     /// The layout of a directory that is being created. It has no misplaced names, so it is committed from the start.
-    pub(crate) async fn child_layout(
+    pub(crate) async fn child_layout(&self, gfid: Gfid, entry: (Gfid, &[u8]), first: usize) -> Layout {
+        self.child_layout_without(&[], gfid, entry, first).await
+    }
+
+    /// Like [`Self::child_layout`], for a directory that the `absent` subvolumes do not have.
+    pub(super) async fn child_layout_without(
         &self,
+        absent: &[usize],
         gfid: Gfid,
         (parent, name): (Gfid, &[u8]),
         first: usize,
     ) -> Layout {
         let commit = if self.options.optimizes_lookups { self.commit_hash.current() } else { UNCOMMITTED };
-        let shares = self.shares(gfid, &self.path(parent, Some(name)), true).await;
-        Layout { mds: Some(first), ..self.empty_layout().divided(&shares, commit) }
+        let shares = self.shares(gfid, &self.path(parent, Some(name)), true, absent).await;
+        let mut layout = Layout { mds: Some(first), ..self.empty_layout().divided(&shares, commit) };
+        absent.iter().for_each(|at| layout.ranges[*at] = None);
+        layout
     }
 
     pub(super) fn empty_layout(&self) -> Layout {

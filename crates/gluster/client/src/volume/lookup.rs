@@ -14,6 +14,7 @@ use super::migration::is_phase_one;
 use super::subvolume_inode::{dht_caller, optional};
 use crate::Errno;
 use crate::inode::Inode;
+use crate::layout::Layout;
 use crate::replicate::{Loc, LookupResult};
 use crate::shard::reserved_gfid;
 
@@ -43,9 +44,24 @@ impl Volume {
     /// Resolves `name` in `parent`, following link files and healing what is inconsistent.
     ///
     /// # Errors
-    /// ENOENT if the name does not exist; ENOTCONN without quorum; EIO in split-brain; ESTALE if the name
-    /// keeps changing.
+    /// ENOENT if the name does not exist, which its hashed subvolume decides while another is down; ENOTCONN without
+    /// quorum; EIO in split-brain; ESTALE if the name keeps changing.
     pub async fn lookup(
+        &self,
+        caller: &Caller<'_>,
+        parent: &Inode,
+        name: &[u8],
+    ) -> Result<(Arc<Inode>, Iatt), Errno> {
+        match self.lookup_strictly(caller, parent, name).await {
+            Err(Errno::NOTCONN) if Box::pin(self.is_presumed_absent(caller, parent.gfid, name)).await => {
+                Err(Errno::NOENT)
+            }
+            found => found,
+        }
+    }
+
+    /// Like [`Self::lookup`], but fails with ENOENT only if every subvolume has said that it lacks the name.
+    pub(crate) async fn lookup_strictly(
         &self,
         caller: &Caller<'_>,
         parent: &Inode,
@@ -127,6 +143,41 @@ impl Volume {
             .all(|found| matches!(found, Err(Errno::NOENT)))
     }
 
+    /// Whether a name counts as unused although a subvolume is down: its hashed subvolume has neither a file nor a
+    /// link file, and no other that replies has it.
+    ///
+    /// As with upstream, a file on the absent subvolume is overlooked if a new layout or a power failure has left it
+    /// without a link file. That is true of many files during a rebalance, so nothing is presumed then.
+    pub(crate) async fn is_presumed_absent(&self, caller: &Caller<'_>, parent: Gfid, name: &[u8]) -> bool {
+        let layout = self.inodes.find(&parent).and_then(|parent| parent.layout());
+        let Some(layout) = layout.filter(|it| !it.is_migrating() && self.has_subvolume_down()) else {
+            return false;
+        };
+        let Some(hashed) = layout.hashed_subvolume(name) else { return false };
+        let found = self.lookup_on_all(caller, Loc::Name(parent, name)).await;
+        let is_absent = found.iter().enumerate().all(|(at, found)| match found {
+            Err(Errno::NOENT) => true,
+            _ if at == hashed => false,
+            Ok(found) => found.is_link_file(),
+            Err(Errno::NOTCONN) => self.is_down(at),
+            Err(errno) => *errno == Errno::STALE,
+        });
+        // A rebalance may have moved the file away since the layout was cached.
+        is_absent
+            && self
+                .inode_on(hashed, parent)
+                .lookup()
+                .await
+                .is_ok_and(|now| now.range == layout.ranges[hashed])
+    }
+
+    /// The subvolume on which `name` is locked and created. A hole in the layout fails with ENOTCONN if it may be the
+    /// range of a subvolume that is down, and otherwise with EIO.
+    pub(super) fn hashed_subvolume(&self, layout: &Layout, name: &[u8]) -> Result<usize, Errno> {
+        let hole = || if self.has_subvolume_down() { Errno::NOTCONN } else { Errno::IO };
+        layout.hashed_subvolume(name).ok_or_else(hole)
+    }
+
     /// Waits for a client that is changing the name, then repairs it. Assigns a gfid to an entry that was put
     /// on a brick by hand or whose creation was interrupted. Fails with EIO if the subvolumes have different
     /// directories and none is empty.
@@ -172,7 +223,7 @@ impl Volume {
         .await
     }
 
-    /// Whether a name is unused: no subvolume has anything but a link file under it.
+    /// Whether a name is unused: no subvolume has anything but a link file under it, or it is presumed absent.
     pub(super) async fn is_name_free(
         &self,
         caller: &Caller<'_>,
@@ -193,7 +244,7 @@ impl Volume {
                 file => return Ok(file.is_none()),
             }
         }
-        Err(Errno::NOTCONN)
+        Box::pin(self.is_presumed_absent(caller, parent, name)).await.then_some(true).ok_or(Errno::NOTCONN)
     }
 
     /// Blames disconnected bricks for a name, with an entry transaction that changes nothing. Such a brick

@@ -1,4 +1,4 @@
-//! Creates a directory on all subvolumes.
+//! Creates a directory on all subvolumes. One that is down gets no hash range, and a later lookup creates its copy.
 
 use std::sync::Arc;
 
@@ -45,10 +45,9 @@ impl Volume {
     ) -> Result<(Arc<Inode>, Iatt), Errno> {
         let caller = &self.with_timestamp(caller, CTIME | MTIME | ATIME | PARENT_TIMES);
         let parent_layout = self.layout(caller, parent).await?;
-        let hashed = parent_layout.hashed_subvolume(name).ok_or(Errno::IO)?;
+        let hashed = self.hashed_subvolume(&parent_layout, name)?;
         if parent_layout.ranges.contains(&None) {
-            // A newly added subvolume may not have the parent yet.
-            Box::pin(self.heal_directory_path(caller, parent.gfid)).await?;
+            Box::pin(self.heal_path_for(caller, parent.gfid)).await?;
         }
         let make = async {
             if parent_layout.is_migrating() {
@@ -59,14 +58,15 @@ impl Volume {
                     }
                 }
             }
-            let (attributes, is_complete) = self
+            let (attributes, absent) = self
                 .mkdir_everywhere(caller, parent.gfid, name, mode, gfid, (&parent_layout, hashed))
                 .await?;
-            if !is_complete {
+            // A heal creates the missing copies and the layout, but only if every subvolume replies.
+            if !absent.is_empty() && !absent.iter().any(|at| self.is_down(*at)) {
                 return Ok((attributes, None));
             }
-            let layout = self.child_layout(gfid, (parent.gfid, name), hashed).await;
-            let held = self.lock_layout(gfid).await?;
+            let layout = self.child_layout_without(&absent, gfid, (parent.gfid, name), hashed).await;
+            let held = self.lock_layout_without(&absent, gfid).await?;
             let written = self.write_ranges(gfid, &layout, false).await;
             self.unlock_layout(held);
             written.map(|()| (attributes, Some(layout)))
@@ -86,13 +86,39 @@ impl Volume {
             Some(layout) => inode.set_layout(layout, self.transport.now().0),
             // Heal after unlocking, because the parent may need a new layout. The directory exists even if this
             // fails, and the next lookup tries again.
-            None => drop(Box::pin(self.heal_directory_path(caller, gfid)).await),
+            None => drop(Box::pin(self.heal_path_for(caller, gfid)).await),
         }
         Ok((inode, as_directory(attributes)))
     }
 
+    /// Creates `parent` on the subvolumes where `inode` is about to get a name in it. A subvolume lacks a directory
+    /// that was made before it was added, or while it was down.
+    pub(super) async fn prepare_parent(
+        &self,
+        caller: &Caller<'_>,
+        parent: &Inode,
+        inode: &Inode,
+    ) -> Result<(), Errno> {
+        let is_missing = |layout: Arc<Layout>| match inode.is_directory() {
+            true => layout.ranges.contains(&None),
+            false => self.is_distributed() && layout.ranges[inode.subvolume()].is_none(),
+        };
+        if parent.layout().is_some_and(is_missing) {
+            Box::pin(self.heal_path_for(caller, parent.gfid)).await?;
+        }
+        Ok(())
+    }
+
+    /// Heals a directory and its ancestors. The caller needs no right to search those, and root may be squashed.
+    async fn heal_path_for(&self, caller: &Caller<'_>, gfid: Gfid) -> Result<(), Errno> {
+        match self.heal_directory_path(caller, gfid).await {
+            Err(Errno::ACCES) => self.heal_directory_path(&Caller::default(), gfid).await,
+            healed => healed,
+        }
+    }
+
     /// Creates the directory on the hashed subvolume, which becomes its MDS, and then on the others. Also
-    /// returns whether all of those have made it.
+    /// returns those that have not made it.
     async fn mkdir_everywhere(
         &self,
         caller: &Caller<'_>,
@@ -101,28 +127,28 @@ impl Volume {
         mode: (u32, u32),
         gfid: Gfid,
         (parent_layout, hashed): (&Layout, usize),
-    ) -> Result<(Iatt, bool), Errno> {
+    ) -> Result<(Iatt, Vec<usize>), Errno> {
         let mut xdata = Self::create_xdata(parent_layout, hashed, gfid);
         xdata.push(MDS.as_bytes(), Value::Binary(vec![0; 4].into()));
         let attributes = self.mkdir_at(caller, hashed, (parent, name), mode, gfid, xdata).await?;
         let others = (0..self.subvolumes.len()).filter(|at| *at != hashed);
-        let made = others.map(|at| {
+        let made = others.clone().map(|at| {
             let xdata = gfid_xdata(gfid);
             self.mkdir_at(caller, at, (parent, name), mode, gfid, xdata)
         });
-        let mut needs_heal = false;
-        for made in join_all(made).await {
+        let mut absent = Vec::new();
+        for (at, made) in others.zip(join_all(made).await) {
             match made {
                 // Another client's lookup may have healed the directory onto this subvolume already.
-                Err(Errno::EXIST) => {}
-                Err(Errno::NOENT | Errno::STALE) => needs_heal = true,
+                Ok(_) | Err(Errno::EXIST) => {}
+                Err(Errno::NOENT | Errno::STALE) => absent.push(at),
+                Err(Errno::NOTCONN) if self.is_down(at) => absent.push(at),
                 // The hashed subvolume has decided on the quota, which does not apply to the heal that follows.
-                Err(Errno::DQUOT) => needs_heal = true,
+                Err(Errno::DQUOT) => absent.push(at),
                 Err(errno) => return Err(errno),
-                Ok(_) => {}
             }
         }
-        Ok((attributes, !needs_heal))
+        Ok((attributes, absent))
     }
 
     async fn mkdir_at(

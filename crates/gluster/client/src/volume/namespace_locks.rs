@@ -20,22 +20,34 @@ pub(super) const ENTRY_SYNC_DOMAIN: &str = "dht.entry.sync";
 /// Namespace locks, each with its subvolume.
 pub(super) type HeldNames<'a> = [(usize, HeldLocks<'a>)];
 
+/// The locks on a directory's layout, each with its subvolume.
+type HeldLayout = Vec<(usize, HeldLocks<'static>)>;
+
 impl Volume {
     /// The subvolumes in locking order: sorted by name, as upstream does (`dht_lock_request_cmp`), so number
     /// 10 precedes number 2.
-    fn in_lock_order(&self) -> Vec<&Arc<Replicate>> {
-        let mut all: Vec<_> = self.subvolumes.iter().collect();
-        all.sort_by_key(|subvolume| &subvolume.name);
+    fn in_lock_order(&self) -> Vec<usize> {
+        let mut all: Vec<usize> = (0..self.subvolumes.len()).collect();
+        all.sort_by_key(|at| &self.subvolumes[*at].name);
         all
     }
 
     /// Locks a directory's layout exclusively on all subvolumes.
-    pub(super) async fn lock_layout(&self, gfid: Gfid) -> Result<Vec<HeldLocks<'static>>, Errno> {
+    pub(super) async fn lock_layout(&self, gfid: Gfid) -> Result<HeldLayout, Errno> {
+        self.lock_layout_without(&[], gfid).await
+    }
+
+    /// Like [`Self::lock_layout`], for a directory that the `absent` subvolumes do not have.
+    pub(super) async fn lock_layout_without(
+        &self,
+        absent: &[usize],
+        gfid: Gfid,
+    ) -> Result<HeldLayout, Errno> {
         let mut all = Vec::new();
-        for subvolume in self.in_lock_order() {
+        for at in self.in_lock_order().into_iter().filter(|at| !absent.contains(at)) {
             let lock = Lock::Inode { domain: LAYOUT_HEAL_DOMAIN, gfid, range: (0, 0), kind: LockKind::Write };
-            match subvolume.lock(vec![lock]).await {
-                Ok(held) => all.push(held),
+            match self.subvolumes[at].lock(vec![lock]).await {
+                Ok(held) => all.push((at, held)),
                 Err(errno) => {
                     self.unlock_layout(all);
                     return Err(errno);
@@ -45,8 +57,8 @@ impl Volume {
         Ok(all)
     }
 
-    pub(super) fn unlock_layout(&self, all: Vec<HeldLocks<'static>>) {
-        self.in_lock_order().into_iter().zip(all).for_each(|(subvolume, held)| subvolume.unlock(held));
+    pub(super) fn unlock_layout(&self, all: HeldLayout) {
+        all.into_iter().for_each(|(at, held)| self.subvolumes[at].unlock(held));
     }
 
     /// Runs `work` under an ENTRYLK for a layer above DHT. Upstream sends such a lock to one subvolume, which
@@ -59,7 +71,8 @@ impl Volume {
     ) -> Result<T, Errno> {
         let mut all: Vec<(&Arc<Replicate>, HeldLocks<'_>)> = Vec::new();
         let mut error: Errno = Errno::NOTCONN;
-        for subvolume in self.in_lock_order() {
+        for at in self.in_lock_order() {
+            let subvolume = &self.subvolumes[at];
             match subvolume.lock(vec![Lock::Entry { domain, directory, name }]).await {
                 Ok(held) => all.push((subvolume, held)),
                 Err(errno) => error = errno,

@@ -107,13 +107,10 @@ impl Volume {
         }
         let (old, new) = (self.entry(caller, from, old).await?, self.entry(caller, to, new).await?);
         let caller = &self.with_timestamp(caller, CTIME | PARENT_TIMES);
+        self.prepare_parent(caller, to, &source).await?;
         if source.is_directory() {
             if let Some(target) = &target {
                 self.remove_stale_link_files(caller, target).await?;
-            }
-            if to.layout().is_some_and(|layout| layout.ranges.contains(&None)) {
-                // A newly added subvolume may not have the new parent yet.
-                Box::pin(self.heal_directory_path(caller, to.gfid)).await?;
             }
             let names = self.protect_both(&old, &new).await?;
             let done =
@@ -165,7 +162,7 @@ impl Volume {
         parent: &Inode,
         name: &'a [u8],
     ) -> Result<HashedEntry<'a>, Errno> {
-        let hashed = self.layout(caller, parent).await?.hashed_subvolume(name).ok_or(Errno::IO)?;
+        let hashed = self.hashed_subvolume(&*self.layout(caller, parent).await?, name)?;
         Ok(HashedEntry { parent: parent.gfid, name, hashed })
     }
 

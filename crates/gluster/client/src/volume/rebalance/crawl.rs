@@ -146,7 +146,7 @@ impl Crawl<'_> {
                     match self.volume.lookup_directory(&dht_caller(), Loc::Name(parent, &name), gfid).await {
                         // The directory has been replaced, or lacks its gfid on some subvolume.
                         Err(Errno::AGAIN | Errno::NODATA) => {
-                            Box::pin(self.volume.lookup(&dht_caller(), &above, &name)).await?
+                            Box::pin(self.volume.lookup_strictly(&dht_caller(), &above, &name)).await?
                         }
                         found => found?,
                     };

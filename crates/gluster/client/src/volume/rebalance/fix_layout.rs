@@ -118,7 +118,7 @@ impl Volume {
     /// Redistributes a directory's hash ranges over the current subvolumes. Each range gets `mark` as its
     /// commit hash, unless it already has `committed`, the commit hash of this rebalance.
     pub(super) async fn fix_layout(&self, gfid: Gfid, mark: u32, committed: u32) -> Result<Layout, Errno> {
-        let shares = self.shares(gfid, &self.path(gfid, None), false).await;
+        let shares = self.shares(gfid, &self.path(gfid, None), false, &[]).await;
         let fix = |old: &Layout| {
             let is_leaving = |(part, is_leaving): (&Option<HashRange>, &bool)| {
                 *is_leaving && part.is_some_and(HashRange::has_range)
