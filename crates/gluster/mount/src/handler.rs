@@ -3,6 +3,7 @@
 mod attributes;
 mod closing;
 mod commands;
+mod credentials;
 mod files;
 mod gfid_access;
 mod hold;
@@ -19,11 +20,10 @@ mod stat_retries;
 mod timeouts;
 mod xattrs;
 
-use std::collections::HashMap;
 use std::os::unix::ffi::OsStrExt;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use async_lock::{RwLock, RwLockReadGuard};
@@ -37,6 +37,7 @@ use supervisor::mount::Traffic;
 
 use crate::connections::BrickConnections;
 use crate::copiers::Copiers;
+use crate::groups::GroupCache;
 use crate::handover::HandoverStore;
 use crate::kernel_cache::{KernelCache, PendingReply};
 use crate::meta;
@@ -134,7 +135,7 @@ pub struct Handler {
     options: Options,
     introspection: Introspection,
     retries: Mutex<StatRetries>,
-    groups: Mutex<HashMap<u32, (Instant, Vec<u32>)>>,
+    groups: GroupCache,
 }
 
 fn to_fuse_errno(errno: gluster_client::Errno) -> Errno {
@@ -189,7 +190,7 @@ impl Handler {
             options,
             introspection: Introspection::new(request),
             retries: Mutex::default(),
-            groups: Mutex::default(),
+            groups: GroupCache::new(options.gid_timeout),
         })
     }
 
@@ -227,27 +228,6 @@ impl Handler {
         if self.files.entries().iter().all(|(_, file)| Arc::ptr_eq(&file.volume, volume)) {
             volume.resume_buffering();
         }
-    }
-
-    /// The RPC credentials for a request, with the process's supplementary groups.
-    fn caller(&self, request: &Request<'_>) -> Caller<'static> {
-        let groups = if request.uid == 0 { Vec::new() } else { self.groups(request.pid) };
-        Caller { pid: request.pid as i32, uid: request.uid, gid: request.gid, groups, ..Caller::default() }
-    }
-
-    fn groups(&self, pid: u32) -> Vec<u32> {
-        let mut known = self.groups.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((_, groups)) =
-            known.get(&pid).filter(|(since, _)| since.elapsed() < self.options.gid_timeout)
-        {
-            return groups.clone();
-        }
-        known.retain(|_, (since, _)| since.elapsed() < self.options.gid_timeout);
-        let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
-        let line = status.lines().find_map(|line| line.strip_prefix("Groups:")).unwrap_or_default();
-        let groups: Vec<u32> = line.split_whitespace().filter_map(|group| group.parse().ok()).collect();
-        known.insert(pid, (Instant::now(), groups.clone()));
-        groups
     }
 
     async fn inode(&self, volume: &FileSystem, node: u64) -> Result<Arc<Inode>, Errno> {
@@ -324,7 +304,10 @@ impl Handler {
             Operation::Destroy => return Ok(Answer::Done),
             _ => {}
         }
-        let caller = &self.caller(request);
+        self.execute_for_caller(request, pending).await
+    }
+
+    async fn execute(&self, caller: &Caller<'_>, request: &Request<'_>, pending: &PendingReply) -> Outcome {
         if let Some(answer) = self.dispatch_file_request(caller, request).await? {
             return Ok(answer);
         }

@@ -15,6 +15,7 @@ mod error;
 mod glfsheal;
 mod glusterfs;
 mod glustershd;
+mod groups;
 mod handler;
 mod handover;
 mod health;
