@@ -1,7 +1,7 @@
 //! Builds the `iatt` that clients see from `stat` and the client-supplied times in `trusted.glusterfs.mdata`
 //! (`features.ctime`).
 
-use gluster_format::iatt::{BASIC, Iatt, Times};
+use gluster_format::iatt::{BASIC, Iatt, Times, replaces_mtime};
 use gluster_format::rpc::{ATIME, CTIME, CallTime, MTIME};
 use gluster_format::{Gfid, brick};
 use rustix::fs::{FileType, Stat, XattrFlags};
@@ -76,8 +76,8 @@ pub fn read_iatt(object: &Object, gfid: Gfid) -> Result<Iatt> {
 }
 
 /// Sets the inode's atime, mtime and ctime, as far as the RPC header's time flags select them, to the
-/// client's timestamp. Returns the new attributes. Times never move backwards, because calls from different
-/// clients can arrive in any order.
+/// client's timestamp. Returns the new attributes. An earlier call does not undo a later one, because calls
+/// from different clients can arrive in any order.
 pub fn touch(
     object: &Object,
     gfid: Gfid,
@@ -101,11 +101,11 @@ pub fn touch(
             (*s, *nsec) = now;
         }
     };
+    if changes & MTIME != 0 && replaces_mtime(now, (new.mtime, new.mtime_nsec), (new.ctime, new.ctime_nsec)) {
+        (new.mtime, new.mtime_nsec) = now;
+    }
     if changes & CTIME != 0 {
         later(&mut new.ctime, &mut new.ctime_nsec);
-    }
-    if changes & MTIME != 0 {
-        later(&mut new.mtime, &mut new.mtime_nsec);
     }
     if changes & ATIME != 0 {
         later(&mut new.atime, &mut new.atime_nsec);

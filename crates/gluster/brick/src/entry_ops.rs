@@ -361,6 +361,11 @@ impl Brick {
         }
         if let Some((stat, victim)) = victim.filter(|_| !is_same) {
             self.after_replace(&new, &request.new_name, &stat, victim)?;
+            if let Some(victim) = victim.filter(|_| !is_directory && stat.st_nlink > LINKS_OF_ONE_NAME) {
+                // The rename has taken effect, and the file may lose its other names at any moment.
+                let _ =
+                    self.inode(&victim).and_then(|file| self.touch(call, &file, victim, TimeScope::Inode));
+            }
             if request.xdata.contains(LINK_COUNT) {
                 xdata.push(LINK_COUNT.as_bytes(), Value::Uint(stat.st_nlink.saturating_sub(1)));
             }

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering::{AcqRel, Acquire};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
 use gluster_format::Gfid;
+use gluster_format::iatt::Iatt;
 use rustc_hash::FxHashMap;
 
 use crate::handle::{Fds, Handle};
@@ -53,6 +54,8 @@ struct InodeCtx {
     eager_locks: Vec<(usize, Arc<EagerLock>)>,
     /// From the last lookup, for the layer above DHT.
     requested_xattrs: RequestedXattrs,
+    /// For a directory, the attributes that applications have last seen.
+    last_attributes: Option<Box<Iatt>>,
 }
 
 impl Inode {
@@ -159,8 +162,20 @@ impl Inode {
         eager_lock
     }
 
-    pub(crate) fn is_unlinked(&self) -> bool {
+    /// Whether this client has removed the inode's last name.
+    pub fn is_unlinked(&self) -> bool {
         self.is_unlinked.load(Acquire)
+    }
+
+    /// Keeps the attributes of a directory, which the bricks forget when it is removed. Ignores other inodes.
+    pub fn note_attributes(&self, attributes: &Iatt) {
+        if self.is_directory() {
+            **self.ctx().last_attributes.get_or_insert_default() = attributes.clone();
+        }
+    }
+
+    pub fn last_attributes(&self) -> Option<Iatt> {
+        self.ctx().last_attributes.as_deref().cloned()
     }
 }
 
@@ -191,6 +206,7 @@ impl InodeTable {
         let adopted = self.get_or_insert(inode.gfid, inode.kind, subvolume);
         adopted.is_unlinked.fetch_or(inode.is_unlinked.load(Acquire), AcqRel);
         adopted.ctx().name = inode.name();
+        inode.last_attributes().inspect(|attributes| adopted.note_attributes(attributes));
         if let Some(state) = inode.shard.get() {
             adopted.shard.get_or_init(|| Arc::clone(state));
         }

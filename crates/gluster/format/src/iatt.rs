@@ -105,3 +105,9 @@ impl Iatt {
         minor & 0xff | major << 8 | (minor & !0xff) << 12
     }
 }
+
+/// Whether a change of contents at `time` replaces an inode's `mtime`. Calls can arrive in any order, so an mtime never
+/// moves backwards, unless it lies beyond the `ctime`: utimes(2) has then set it to the future.
+pub fn replaces_mtime(time: (i64, u32), mtime: (i64, u32), ctime: (i64, u32)) -> bool {
+    time > mtime.min(ctime)
+}

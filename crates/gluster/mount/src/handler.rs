@@ -13,6 +13,7 @@ mod locks;
 mod meta_requests;
 mod pages;
 mod positions;
+mod removed_directories;
 mod resent;
 mod restart;
 mod shrinking;
@@ -304,7 +305,12 @@ impl Handler {
             Operation::Destroy => return Ok(Answer::Done),
             _ => {}
         }
-        self.execute_for_caller(request, pending).await
+        match self.execute_for_caller(request, pending).await {
+            Err(errno @ (Errno::NOENT | Errno::STALE)) if removed_directories::can_answer(request) => {
+                Box::pin(self.answer_for_removed_directory(request)).await.unwrap_or(Err(errno))
+            }
+            outcome => outcome,
+        }
     }
 
     async fn execute(&self, caller: &Caller<'_>, request: &Request<'_>, pending: &PendingReply) -> Outcome {
@@ -319,7 +325,9 @@ impl Handler {
                 made(attributes::lookup(caller, volume, &inode, name.as_bytes()).await?)
             }
             Operation::Getattr(_) => {
-                Ok(self.attributes(&volume.attributes(caller, &inode).await.map_err(to_fuse_errno)?))
+                let found = volume.attributes(caller, &inode).await.map_err(to_fuse_errno)?;
+                inode.note_attributes(&found);
+                Ok(self.attributes(&found))
             }
             Operation::Setattr(args) => self.set_attributes(caller, volume, &inode, args, pending).await,
             Operation::Readlink => {

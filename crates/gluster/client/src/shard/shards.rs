@@ -444,7 +444,8 @@ impl ShardedFile<'_> {
             // The removal has left no marker if it missed a size that was stored under a lost lock.
             self.mark_up_to(index).await?;
         }
-        let mode: u32 = FILE | Volume::permissions(&base);
+        // A shard belongs to root, so it must not inherit a set-ID bit.
+        let mode: u32 = FILE | base.mode & 0o777;
         let directory: Arc<Inode> = self.sharding.directory(SHARD_DIRECTORY, true).await?.ok_or(Errno::IO)?;
         let name: String = shard_name(self.inode.gfid, index);
         // Without the lock a truncation could pass, and leave the shard beyond the end of the file.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
-use gluster_format::iatt::Iatt;
+use gluster_format::iatt::{Iatt, replaces_mtime};
 
 use super::format::Geometry;
 use super::locked;
@@ -203,7 +203,9 @@ impl FileState {
         let delayed: Delayed = self.delayed();
         (base.size, base.blocks) = (geometry.size, geometry.blocks.saturating_add_signed(delayed.blocks));
         if let Some(time) = delayed.mtime {
-            (base.mtime, base.mtime_nsec) = time.max((base.mtime, base.mtime_nsec));
+            if replaces_mtime(time, (base.mtime, base.mtime_nsec), (base.ctime, base.ctime_nsec)) {
+                (base.mtime, base.mtime_nsec) = time;
+            }
             (base.ctime, base.ctime_nsec) = time.max((base.ctime, base.ctime_nsec));
         }
         base

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::{join, join_all};
 use futures_util::lock::MutexGuard;
+use gluster_format::iatt::replaces_mtime;
 use gluster_format::rpc::Caller;
 
 use super::file::Base;
@@ -71,9 +72,9 @@ impl ShardedFile<'_> {
             if delayed.blocks != 0 {
                 self.store_size(&mut base, |size| size).await?;
             }
-            let stored: (i64, u32) =
-                (base.inspection.attributes.mtime, base.inspection.attributes.mtime_nsec);
-            if delayed.mtime > Some(stored) && base.inspection.attributes.nlink > 0 {
+            let it = &base.inspection.attributes;
+            let is_newer = |time| replaces_mtime(time, (it.mtime, it.mtime_nsec), (it.ctime, it.ctime_nsec));
+            if delayed.mtime.is_some_and(is_newer) && it.nlink > 0 {
                 let changes: SetAttributes =
                     SetAttributes { mtime: delayed.mtime, ..SetAttributes::default() };
                 self.volume.set_attributes(&Caller::default(), self.inode, &changes).await?;

@@ -22,6 +22,8 @@ const SET_UID: i32 = 0x2;
 const SET_GID: i32 = 0x4;
 const SET_ATIME: i32 = 0x10;
 const SET_MTIME: i32 = 0x20;
+/// `GF_ATTR_ATIME_NOW` and `GF_ATTR_MTIME_NOW`: the given times are the present, which any writer may set.
+const BOTH_NOW: i32 = 0x80 | 0x100;
 
 /// The attributes to change on an inode; `None` leaves one unchanged. Times are seconds and nanoseconds since
 /// the Unix epoch.
@@ -47,7 +49,8 @@ impl SetAttributes {
         }
     }
 
-    pub(crate) fn apply_to(&self, it: &mut Iatt) {
+    /// Makes the changes in a copy of an inode's attributes.
+    pub fn apply_to(&self, it: &mut Iatt) {
         it.mode = self.mode.map_or(it.mode, |mode| crate::inode::kind(it.mode) | mode);
         (it.uid, it.gid) = (self.uid.unwrap_or(it.uid), self.gid.unwrap_or(it.gid));
         (it.atime, it.atime_nsec) = self.atime.unwrap_or((it.atime, it.atime_nsec));
@@ -176,7 +179,7 @@ impl Volume {
     }
 
     /// Changes an inode's mode, owner or times, and returns the new attributes. If the caller has a time, that
-    /// becomes the ctime.
+    /// becomes the ctime, and an atime and mtime that both equal it need only the right to write.
     ///
     /// # Errors
     /// The bricks' error, or ENOTCONN without quorum.
@@ -187,9 +190,12 @@ impl Volume {
         changes: &SetAttributes,
     ) -> Result<Iatt, Errno> {
         let has_owner = changes.mode.or(changes.uid).or(changes.gid).is_some();
-        let flags: u32 = if has_owner { CTIME } else { 0 };
-        let caller = &self.with_own_timestamp(caller, flags);
-        let (attributes, valid) = &changes.request();
+        let now = caller.time.map(|time| (time.s as i64, time.nsec));
+        let is_touch = now.is_some() && [changes.atime, changes.mtime] == [now; 2];
+        let (attributes, valid) = changes.request();
+        let (attributes, valid) = (&attributes, &(valid | if is_touch { BOTH_NOW } else { 0 }));
+        // Bricks derive the ctime of a change of times themselves.
+        let caller = &self.with_own_timestamp(caller, if has_owner || *valid == 0 { CTIME } else { 0 });
         let open = &inode.unlinked_fds();
         let set = async |at: usize, attributes: &Iatt| {
             let request = |member: usize| {

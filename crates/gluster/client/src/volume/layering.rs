@@ -14,7 +14,6 @@ use gluster_format::rpc::Caller;
 
 use super::Volume;
 use super::lookup::ATTEMPTS_MAX;
-use super::migration::{PHASE_ONE_BITS, is_phase_one};
 use super::subvolume_inode::optional;
 use crate::Errno;
 use crate::brick_set::BrickSet;
@@ -96,11 +95,6 @@ impl Volume {
             (at, path) = (parent, format!("/{}{path}", name.escape_ascii()));
         }
         if at == gluster_format::ROOT { path } else { format!("<gfid:{}>{path}", uuid::Uuid::from_bytes(at)) }
-    }
-
-    /// A file's permission bits, without the marks of a migration.
-    pub(crate) const fn permissions(attributes: &Iatt) -> u32 {
-        attributes.mode & 0o7777 & if is_phase_one(attributes) { !PHASE_ONE_BITS } else { !0 }
     }
 
     /// Releases this client's eager lock on a file that it has written through anonymous descriptors.

@@ -436,6 +436,23 @@ impl Volume {
         caller: &Caller<'_>,
         directory: &Inode,
     ) -> Result<(), Errno> {
+        // Removing a directory needs no right to read it, and root may be squashed.
+        let links = match self.link_files_in(caller, directory).await {
+            Err(Errno::ACCES) => Box::pin(self.link_files_in(&Caller::default(), directory)).await?,
+            links => links?,
+        };
+        for link in links {
+            // Repair under the name's lock: the data file may be about to be created, or may have replaced
+            // the link file.
+            if Box::pin(self.repair_link_file(directory.gfid, &link.name)).await? {
+                return Err(Errno::NOTEMPTY);
+            }
+        }
+        Ok(())
+    }
+
+    /// Lists a directory's link files. Fails with ENOTEMPTY if it has any other entry.
+    async fn link_files_in(&self, caller: &Caller<'_>, directory: &Inode) -> Result<Vec<DirEntry>, Errno> {
         let mut links = Vec::new();
         for subvolume in 0..self.subvolumes.len() {
             let mut cursor = Cursor::on(subvolume);
@@ -448,17 +465,7 @@ impl Volume {
                 links.extend(rest);
             }
         }
-        if links.iter().any(|named| !named.is_link) {
-            return Err(Errno::NOTEMPTY);
-        }
-        for link in links {
-            // Repair under the name's lock: the data file may be about to be created, or may have replaced
-            // the link file.
-            if Box::pin(self.repair_link_file(directory.gfid, &link.name)).await? {
-                return Err(Errno::NOTEMPTY);
-            }
-        }
-        Ok(())
+        if links.iter().all(|named| named.is_link) { Ok(links) } else { Err(Errno::NOTEMPTY) }
     }
 }
 

@@ -118,6 +118,7 @@ impl Volume {
             let done = self.release_names(names, done);
             if done.is_ok() {
                 source.set_name(new.parent, new.name);
+                target.inspect(|replaced| replaced.note_unlink(1));
             } else if target.is_some() {
                 // This lookup, or a later one, recreates the target on the subvolumes where it was already
                 // removed.

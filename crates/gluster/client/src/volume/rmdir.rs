@@ -60,7 +60,9 @@ impl Volume {
         };
         let removed: Result<(), Errno> = remove.await;
         let removed: Result<(), Errno> = self.release_names(vec![(hashed, held)], removed);
-        if removed.is_err() && self.is_distributed() {
+        if removed.is_ok() {
+            directory.note_unlink(1);
+        } else if self.is_distributed() {
             // An entry was created meanwhile. This lookup, or a later one, recreates the directory where it
             // was already removed.
             let _ = Box::pin(self.lookup(caller, parent, name)).await;

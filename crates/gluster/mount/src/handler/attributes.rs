@@ -39,6 +39,28 @@ fn attr(ino: u64, found: &Iatt) -> Attr {
     }
 }
 
+/// The present, in seconds and nanoseconds since the Unix epoch.
+pub(super) fn now() -> (i64, u32) {
+    let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
+    (now.as_secs() as i64, now.subsec_nanos())
+}
+
+/// What a SETATTR changes apart from the size. A truncation sets the mtime to the present by itself.
+pub(super) fn requested_changes(args: &SetattrIn, now: (i64, u32)) -> SetAttributes {
+    let is = |bit: u32| args.valid & bit != 0;
+    let time = |given: u32, current: u32, s: u64, nsec: u32| match is(current) {
+        true => (!is(FATTR_SIZE)).then_some(now),
+        false => is(given).then_some((s as i64, nsec)),
+    };
+    SetAttributes {
+        mode: is(FATTR_MODE).then_some(args.mode & 0o7777),
+        uid: is(FATTR_UID).then_some(args.uid),
+        gid: is(FATTR_GID).then_some(args.gid),
+        atime: time(FATTR_ATIME, FATTR_ATIME_NOW, args.atime, args.atimensec),
+        mtime: time(FATTR_MTIME, FATTR_MTIME_NOW, args.mtime, args.mtimensec),
+    }
+}
+
 /// Resolves a name. An inode from before `features.ctime` gets stored times on this occasion.
 pub(super) async fn lookup(
     caller: &Caller<'_>,
@@ -57,6 +79,7 @@ pub(super) async fn lookup(
 
 impl Handler {
     pub(super) fn entry(&self, inode: Arc<Inode>, found: &Iatt) -> EntryOut {
+        inode.note_attributes(found);
         EntryOut { nodeid: self.nodes.register(inode), attr: self.attr(found), ..EntryOut::default() }
     }
 
@@ -105,56 +128,76 @@ impl Handler {
                 None => volume.truncate(caller, inode, args.size).await,
             });
         }
-        let now: Duration =
-            std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
+        let now = now();
         // The new ctime must equal the times that are set to the present.
-        let time = Some(CallTime { s: now.as_secs(), nsec: now.subsec_nanos(), changes: 0 });
-        let caller = &Caller { time, ..caller.clone() };
-        let now: (i64, u32) = (now.as_secs() as i64, now.subsec_nanos());
-        let time = |given: u32, current: u32, s: u64, nsec: u32| {
-            if is(current) { Some(now) } else { is(given).then_some((s as i64, nsec)) }
-        };
-        let changes = SetAttributes {
-            mode: is(FATTR_MODE).then_some(args.mode & 0o7777),
-            uid: is(FATTR_UID).then_some(args.uid),
-            gid: is(FATTR_GID).then_some(args.gid),
-            atime: time(FATTR_ATIME, FATTR_ATIME_NOW, args.atime, args.atimensec),
-            mtime: time(FATTR_MTIME, FATTR_MTIME_NOW, args.mtime, args.mtimensec),
-        };
+        let time = Some(CallTime { s: now.0 as u64, nsec: now.1, changes: 0 });
+        let (caller, changes) = (&Caller { time, ..caller.clone() }, requested_changes(args, now));
+        let is_empty = changes == SetAttributes::default();
         if found.is_none()
-            && changes != SetAttributes::default()
+            && !is_empty
             && let Some(expected) = volume.buffer_attributes(caller, inode, &changes)
         {
             pending.mark_as_estimate();
             return Ok(self.attributes(&expected));
         }
         let found = match found.transpose().map_err(to_fuse_errno)? {
-            Some(found) if changes == SetAttributes::default() => found,
+            Some(found) if is_empty => found,
+            _ if self.is_privilege_removal(caller, volume, inode, args).await? => {
+                let found = volume.attributes(caller, inode).await.map_err(to_fuse_errno)?;
+                return Ok(self.attributes(&self.drop_privileges(caller, volume, inode, found).await?));
+            }
             _ => volume.set_attributes(caller, inode, &changes).await.map_err(to_fuse_errno)?,
         };
-        // An empty SETATTR precedes an unprivileged write to a set-ID file.
-        let is_empty = changes == SetAttributes::default() && !is(FATTR_SIZE);
-        if is(FATTR_KILL_SUIDGID) || is_empty && !self.options.has_capabilities {
-            return Ok(self.attributes(&self.drop_privileges(volume, inode, found).await?));
+        // An empty SETATTR precedes an unprivileged change of a set-ID file, and any change of one with capabilities.
+        let precedes_change =
+            is_empty && !is(FATTR_SIZE) && (caller.uid != 0 || !self.options.has_capabilities);
+        if is(FATTR_KILL_SUIDGID) || precedes_change {
+            return Ok(self.attributes(&self.drop_privileges(caller, volume, inode, found).await?));
         }
+        inode.note_attributes(&found);
         Ok(self.attributes(&found))
     }
 
-    /// Clears a file's set-ID bits after a write or truncation, which `HANDLE_KILLPRIV_V2` leaves to the
-    /// daemon. Returns the resulting attributes.
+    /// Whether a change of mode is the kernel's own removal of set-ID bits, which bricks would refuse to any writer but
+    /// the owner. The kernel asks for that only without `HANDLE_KILLPRIV_V2`, and lets no chmod(2) of such a writer pass.
+    async fn is_privilege_removal(
+        &self,
+        caller: &Caller<'_>,
+        volume: &FileSystem,
+        inode: &Arc<Inode>,
+        args: &SetattrIn,
+    ) -> Result<bool, Errno> {
+        if !self.options.has_capabilities || caller.uid == 0 || args.valid & FATTR_MODE == 0 {
+            return Ok(false);
+        }
+        let found = Box::pin(volume.attributes(caller, inode)).await.map_err(to_fuse_errno)?;
+        let set_id = libc::S_ISUID | libc::S_ISGID;
+        // The bricks have already cleared the bits in a truncation.
+        let removable = if args.valid & FATTR_SIZE == 0 { found.mode & set_id } else { set_id };
+        Ok(caller.uid != found.uid && (found.mode ^ args.mode) & 0o7777 & !removable == 0)
+    }
+
+    /// Clears a file's set-ID bits after `writer` has changed it, which `HANDLE_KILLPRIV_V2` leaves to the daemon.
+    /// Returns the resulting attributes.
     pub(super) async fn drop_privileges(
         &self,
+        writer: &Caller<'_>,
         volume: &FileSystem,
         inode: &Arc<Inode>,
         found: Iatt,
     ) -> Result<Iatt, Errno> {
         let mode = self.attr(&found).mode & 0o7777;
-        let bits = if mode & libc::S_IXGRP == 0 { libc::S_ISUID } else { libc::S_ISUID | libc::S_ISGID };
+        let is_member = writer.uid == 0 || writer.gid == found.gid || writer.groups.contains(&found.gid);
+        // As in `setattr_should_drop_sgid`.
+        let keeps_group_bit = mode & libc::S_IXGRP == 0 && is_member;
+        let bits = if keeps_group_bit { libc::S_ISUID } else { libc::S_ISUID | libc::S_ISGID };
         if mode & bits == 0 || inode.is_directory() {
             return Ok(found);
         }
         let changes = SetAttributes { mode: Some(mode & !bits), ..SetAttributes::default() };
-        Box::pin(volume.set_attributes(&Caller::default(), inode, &changes)).await.map_err(to_fuse_errno)
+        // Root may be squashed.
+        let owner = Caller { uid: found.uid, gid: found.gid, ..Caller::default() };
+        Box::pin(volume.set_attributes(&owner, inode, &changes)).await.map_err(to_fuse_errno)
     }
 
     pub(super) async fn statfs(

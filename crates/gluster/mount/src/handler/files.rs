@@ -120,7 +120,9 @@ impl Handler {
                 let found: Iatt = written.map_err(to_fuse_errno)?;
                 if write.write_flags & WRITE_KILL_SUIDGID != 0 {
                     let mode = found.mode;
-                    if self.drop_privileges(&file.volume, &file.handle.inode, found).await?.mode != mode {
+                    if self.drop_privileges(caller, &file.volume, &file.handle.inode, found).await?.mode
+                        != mode
+                    {
                         // After a direct write the kernel would still execute the file as set-ID, from its
                         // cached mode.
                         self.kernel.invalidate_attributes(request.node);
