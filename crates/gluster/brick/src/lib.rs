@@ -94,7 +94,7 @@ pub use locks::{ClientId, Locks, PendingReply};
 pub use mandatory::MandatoryPolicy;
 pub use payload::Payload;
 pub use policy::{Modes, Policy};
-pub use quota::QuotaPolicy;
+pub use quota::{QuotaPolicy, QuotaReport};
 pub use retention::RetentionPolicy;
 pub use setup::{BrickConfig, SetupError};
 pub use space::Reserve;

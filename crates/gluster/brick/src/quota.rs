@@ -17,7 +17,7 @@ use uuid::Uuid;
 
 use crate::Brick;
 
-pub use limits::VolumeUsage;
+pub use limits::{QuotaReport, VolumeUsage};
 pub use xattrs::is_bookkeeping;
 
 /// The shortest interval between two warnings about quota xattrs. Every request may meet the same fault.

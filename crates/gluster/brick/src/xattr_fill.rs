@@ -74,6 +74,15 @@ impl Brick {
                         reply_xdata.push(key.to_vec(), Value::text(path));
                     }
                 }
+                key if key == quota::PARENTS.as_bytes() => {
+                    if kind.is_file()
+                        && migration::is_link_file(object) == Ok(false)
+                        && let Ok(mut parents) = self.parents(object, &gfid, stat)
+                    {
+                        parents.truncate(quota::PARENTS_MAX);
+                        reply_xdata.push(key.to_vec(), Value::Binary(parents.into_flattened().into()));
+                    }
+                }
                 key if !key.contains(&b'*') => {
                     if let Some(name) = names.iter().find(|name| name.as_bytes() == key) {
                         push(object, name, &mut reply_xdata);

@@ -16,6 +16,7 @@ mod deletion;
 mod file;
 mod format;
 mod namespace;
+mod quota;
 mod read;
 mod shards;
 mod state;
@@ -73,12 +74,20 @@ pub(crate) struct Sharding {
     spawner: Spawner,
     cache: Mutex<shards::ShardCache>,
     deleter: Mutex<deletion::Deleter>,
+    quota: Mutex<Option<quota::QuotaState>>,
 }
 
 impl Sharding {
     pub fn new(volume: Arc<Volume>, options: ShardOptions, spawner: Spawner) -> Self {
         let cache: shards::ShardCache = shards::ShardCache::new(options.cached_max);
-        Self { volume, options, spawner, cache: cache.into(), deleter: Mutex::default() }
+        Self {
+            volume,
+            options,
+            spawner,
+            cache: cache.into(),
+            deleter: Mutex::default(),
+            quota: Mutex::default(),
+        }
     }
 
     pub fn state(&self) -> TranslatorState {

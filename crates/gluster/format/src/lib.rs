@@ -22,6 +22,7 @@ pub mod program;
 pub mod quota;
 pub mod record;
 pub mod rpc;
+pub mod shard;
 pub mod statistics;
 pub mod store;
 pub mod volfile;

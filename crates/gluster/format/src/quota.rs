@@ -25,6 +25,10 @@ pub const CLEANUP: &str = "glusterfs.quota-xattr-cleanup";
 pub const PARENT_PREFIX: &str = "trusted.pgfid.";
 /// A virtual xattr with an inode's paths in the volume (`GET_ANCESTRY_PATH_KEY`).
 pub const ANCESTRY_PATH: &str = "glusterfs.ancestry.path";
+/// The xdata key that asks Lockstep's bricks and `quotad` for the directories in which a file has a name. The answer is
+/// their gfids, one after the other, and at most [`PARENTS_MAX`].
+pub const PARENTS: &str = "lockstep.quota.parents";
+pub const PARENTS_MAX: usize = 256;
 /// The xdata key in a STATFS reply whose figures are those of a limit instead of a disk.
 pub const DEEM_STATFS: &str = "quota-deem-statfs";
 /// The xdata key with which STATFS asks for the disk's figures despite a limit.
@@ -53,6 +57,11 @@ pub fn contribution(parent: &Gfid, version: u32) -> String {
 /// The name of the xattr that counts a file's names in `parent`.
 pub fn parent_count(parent: &Gfid) -> String {
     format!("{PARENT_PREFIX}{}", Uuid::from_bytes(*parent))
+}
+
+/// Decodes the answer to [`PARENTS`].
+pub fn decode_parents(value: &[u8]) -> Vec<Gfid> {
+    value.as_chunks().0.iter().take(PARENTS_MAX).copied().collect()
 }
 
 /// Space and inodes in use (`quota_meta_t`), or a change of them. Arithmetic wraps, as XATTROP does.

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use gluster_format::fop::Request;
-use gluster_format::{Gfid, brick};
+use gluster_format::{Gfid, brick, shard};
 use rustix::fs::{OFlags, Stat, XattrFlags};
 use rustix::io::{Errno, Result};
 
@@ -229,6 +229,11 @@ fn resized_file(request: &Request<'_>) -> Option<Gfid> {
         // At the end of a migration, the modes turn a link file into a data file and the reverse.
         Request::SetAttr(r) => r.gfid,
         Request::FSetAttr(r) => r.gfid,
+        // Clients store a sharded file's block count with the first two, and self-heal and rebalance with the others.
+        Request::XattrOp(r) if r.values.contains(shard::FILE_SIZE) => r.gfid,
+        Request::FXattrOp(r) if r.values.contains(shard::FILE_SIZE) => r.gfid,
+        Request::SetXattr(r) if r.values.contains(shard::FILE_SIZE) => r.gfid,
+        Request::FSetXattr(r) if r.values.contains(shard::FILE_SIZE) => r.gfid,
         _ => return None,
     })
 }

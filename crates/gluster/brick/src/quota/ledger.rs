@@ -2,13 +2,15 @@
 //!
 //! Invariant: unless a directory is marked dirty, its size is itself plus the contributions that its entries record
 //! for it. A contribution may lag behind the inode's usage, for example after a crash. A lookup then updates it.
+//!
+//! A sharded file counts with all its blocks where its base file is, so shards and markers contribute nothing.
 
 use std::collections::HashSet;
 use std::ops::ControlFlow;
 use std::sync::{MutexGuard, PoisonError};
 
 use gluster_format::quota::{self, Usage};
-use gluster_format::{Gfid, ROOT};
+use gluster_format::{Gfid, ROOT, shard};
 use rustix::fs::{FileType, Stat, XattrFlags};
 use rustix::io::{Errno, Result};
 
@@ -17,6 +19,9 @@ use crate::handle::{DEPTH_MAX, Directory, is_valid_name};
 use crate::migration::is_link_file;
 use crate::object::Object;
 use crate::{Brick, attributes};
+
+/// The xattr that marks a fragment of a dispersed file, and has the numbers of bricks and of redundant ones.
+pub const FRAGMENT_CONFIG: &str = "trusted.ec.config";
 
 const EMPTY_DIRECTORY: Usage = Usage { bytes: 0, files: 0, directories: 1 };
 
@@ -38,8 +43,8 @@ impl Brick {
 impl Ledger<'_> {
     /// Makes a file's contribution to `parent` equal to its usage.
     pub fn settle_file(&self, file: &Object, parent: &Directory) -> Result<()> {
-        let value: Option<Vec<u8>> = file_usage(file, &file.stat()?)?.map(|usage| usage.encode(false));
-        self.contribute(file, parent, value).map(drop)
+        let usage = file_usage(file, &file.stat()?)?.filter(|_| !shard::is_internal_directory(parent.gfid));
+        self.contribute(file, parent, usage.map(|usage| usage.encode(false))).map(drop)
     }
 
     /// Makes a directory's contribution to `parent` equal to its size. Returns whether they differed.
@@ -154,7 +159,10 @@ pub fn is_settled(object: &Object, stat: &Stat, parents: &[Gfid], version: u32) 
     }
     let expected: Option<Vec<u8>> = usage.map(|usage| usage.encode(is_directory(stat)));
     for parent in parents {
-        if object.xattr(&quota::contribution(parent, version))? != expected {
+        let counts = is_directory(stat) || !shard::is_internal_directory(*parent);
+        if object.xattr(&quota::contribution(parent, version))?.as_ref()
+            != expected.as_ref().filter(|_| counts)
+        {
             return Ok(false);
         }
     }
@@ -165,8 +173,25 @@ pub fn is_settled(object: &Object, stat: &Stat, parents: &[Gfid], version: u32) 
 pub fn file_usage(file: &Object, stat: &Stat) -> Result<Option<Usage>> {
     let kind = FileType::from_raw_mode(stat.st_mode);
     let counts: bool = kind.is_symlink() || kind.is_file() && !is_link_file(file)?;
-    let bytes: u64 = attributes::iatt(None, stat, None).blocks.saturating_mul(attributes::BLOCK_BYTES);
-    Ok(counts.then_some(Usage { bytes: bytes as i64, files: 1, directories: 0 }))
+    if !counts {
+        return Ok(None);
+    }
+    let own = attributes::iatt(None, stat, None).blocks.saturating_mul(attributes::BLOCK_BYTES);
+    let bytes = i64::try_from(own.max(sharded_bytes(file)?)).unwrap_or(i64::MAX);
+    Ok(Some(Usage { bytes, files: 1, directories: 0 }))
+}
+
+/// This brick's share of the space of a sharded file with all its shards, or 0 for another file. `quotad` multiplies the
+/// figures of a disperse set by its number of data bricks.
+fn sharded_bytes(file: &Object) -> Result<u64> {
+    let Some(blocks) = file.xattr(shard::FILE_SIZE)?.and_then(|value| shard::allocated_blocks(&value)) else {
+        return Ok(0);
+    };
+    let data_bricks = match file.xattr(FRAGMENT_CONFIG)?.as_deref() {
+        Some(&[_, _, _, bricks, redundancy, _, _, _]) => bricks.saturating_sub(redundancy).max(1),
+        _ => 1,
+    };
+    Ok(blocks.saturating_mul(attributes::BLOCK_BYTES) / u64::from(data_bricks))
 }
 
 pub fn is_directory(stat: &Stat) -> bool {

@@ -1,5 +1,6 @@
 //! Decides whether a request fits the limits of the directories above it. The limits are on this brick, and the
-//! usage of the whole volume comes from `quotad`.
+//! usage of the whole volume comes from `quotad`. So do the directories of a shard's base file, whose limits apply to
+//! the shard.
 
 use std::collections::HashMap;
 use std::num::NonZeroUsize;
@@ -7,29 +8,42 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use gluster_format::dict::{Dict, Value};
-use gluster_format::fop::{Request, StatFs, StatFsOf};
+use gluster_format::fop::{Request, StatFs, StatFsOf, Write};
 use gluster_format::quota::{self, Limit, Usage};
-use gluster_format::{Gfid, ROOT};
+use gluster_format::{Gfid, ROOT, shard};
 use lru::LruCache;
-use rustix::fs::Stat;
+use rustix::fs::{OFlags, SeekFrom, Stat};
 use rustix::io::{Errno, Result};
 
 use super::QuotaPolicy;
-use super::ledger::{file_usage, is_directory};
+use super::ledger::{FRAGMENT_CONFIG, file_usage, is_directory};
 use crate::admission::INTERNAL_FOP;
+use crate::entry_ops::gfid_request;
 use crate::handle::DEPTH_MAX;
 use crate::object::Object;
 use crate::outcome::Success;
 use crate::{Brick, Call};
 
-/// The number of directories whose usage is cached.
+/// The number of inodes whose report is cached.
 const CACHED_MAX: NonZeroUsize = NonZeroUsize::new(16 << 10).expect("the constant is nonzero");
+
+/// What a fragment holds of each stripe.
+const FRAGMENT_CHUNK_BYTES: u32 = 512;
 
 /// The xdata key with the flags of an internal operation. Bit 0 marks a MKDIR with which DHT heals a directory.
 const INTERNAL_CONTEXT: &str = "glusterfs.internal-ctx";
 
-/// What `quotad` has just answered for each directory.
-pub type VolumeUsage = HashMap<Gfid, Result<Usage>>;
+/// What `quotad` knows of an inode in the whole volume.
+#[derive(Clone, Debug, Default)]
+pub struct QuotaReport {
+    /// The usage of a directory.
+    pub usage: Usage,
+    /// The directories in which a file has a name. Upstream's `quotad` reports none.
+    pub parents: Vec<Gfid>,
+}
+
+/// What `quotad` has just answered for each inode.
+pub type VolumeUsage = HashMap<Gfid, Result<QuotaReport>>;
 
 /// What to do with a request.
 #[derive(Debug)]
@@ -38,18 +52,18 @@ pub enum Verdict {
     /// Only this many bytes of a WRITE fit.
     Shorten(u32),
     Reject(Errno),
-    /// The decision needs the current usage of these directories.
+    /// The decision needs a current report on these inodes.
     Ask(Vec<Gfid>),
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 struct Cached {
-    usage: Usage,
+    report: QuotaReport,
     reported_at: Instant,
     alerted_at: Option<Instant>,
 }
 
-/// The usage that `quotad` last reported for each directory.
+/// What `quotad` last reported for each inode.
 #[derive(Debug)]
 pub struct UsageCache(Mutex<LruCache<Gfid, Cached>>);
 
@@ -64,10 +78,10 @@ impl UsageCache {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub fn record(&self, gfid: Gfid, usage: Usage) {
+    pub fn record(&self, gfid: Gfid, report: QuotaReport) {
         let mut all = self.all();
         let alerted_at: Option<Instant> = all.get(&gfid).and_then(|cached| cached.alerted_at);
-        all.put(gfid, Cached { usage, reported_at: Instant::now(), alerted_at });
+        all.put(gfid, Cached { report, reported_at: Instant::now(), alerted_at });
     }
 }
 
@@ -95,6 +109,10 @@ struct Demand {
     adds_object: bool,
     /// A directory that is moved. Its usage in the whole volume replaces `bytes`.
     moved: Option<Gfid>,
+    /// For a shard, its base file. The directories above that grow too.
+    base: Option<Gfid>,
+    /// The request is a write that may be cut short. A client would not add such a part to a sharded file's block count.
+    is_divisible: bool,
 }
 
 impl Demand {
@@ -138,6 +156,12 @@ impl Brick {
         mut demand: Demand,
         fresh: &VolumeUsage,
     ) -> Result<Verdict> {
+        let mut knows_directories = true;
+        if let Some(base) = demand.base {
+            let parents;
+            (parents, knows_directories) = self.parents_of_base(policy, &base, fresh)?;
+            demand.directories = self.ancestry([parents, demand.directories].concat())?;
+        }
         let mut limited: Vec<Limited> = Vec::new();
         for gfid in &demand.directories {
             let found: Limited = self.limits(policy, gfid)?;
@@ -145,19 +169,24 @@ impl Brick {
                 limited.push(found);
             }
         }
-        if limited.is_empty() {
+        if limited.is_empty() && knows_directories {
             return Ok(Verdict::Allow);
         }
         // Asking for all of them at once keeps one from timing out while another is awaited.
-        let ask = Verdict::Ask(limited.iter().map(|limited| limited.gfid).chain(demand.moved).collect());
+        let ask = Verdict::Ask(
+            limited.iter().map(|limited| limited.gfid).chain(demand.moved).chain(demand.base).collect(),
+        );
+        if !knows_directories {
+            return Ok(ask);
+        }
         if let Some(moved) = demand.moved {
-            let Some(usage) = fresh.get(&moved) else { return Ok(ask) };
-            demand.bytes = (*usage)?.bytes;
+            let Some(report) = fresh.get(&moved) else { return Ok(ask) };
+            demand.bytes = report.clone()?.usage.bytes;
         }
         let mut room: i64 = i64::MAX;
         for limited in &limited {
             let usage: Option<Usage> = match fresh.get(&limited.gfid) {
-                Some(usage) => Some((*usage)?),
+                Some(report) => Some(report.clone()?.usage),
                 None => self.cached_usage(policy, limited, &demand),
             };
             let Some(usage) = usage else { return Ok(ask) };
@@ -173,16 +202,34 @@ impl Brick {
         }
         match request {
             _ if demand.bytes < room => Ok(Verdict::Allow),
-            Request::Write(_) => Ok(Verdict::Shorten(room as u32)),
+            Request::Write(_) if demand.is_divisible || demand.bytes == room => {
+                Ok(Verdict::Shorten(room as u32))
+            }
             _ => Err(Errno::DQUOT),
         }
     }
 
+    /// The directories of a base file as `quotad` has last reported them, and whether that is recent enough.
+    fn parents_of_base(
+        &self,
+        policy: &QuotaPolicy,
+        base: &Gfid,
+        fresh: &VolumeUsage,
+    ) -> Result<(Vec<Gfid>, bool)> {
+        if let Some(report) = fresh.get(base) {
+            return Ok((report.clone()?.parents, true));
+        }
+        let mut all = self.quota.cache.all();
+        let known = |it: &Cached| (it.report.parents.clone(), it.reported_at.elapsed() < policy.hard_timeout);
+        Ok(all.get(base).map(known).unwrap_or_default())
+    }
+
     fn cached_usage(&self, policy: &QuotaPolicy, limited: &Limited, demand: &Demand) -> Option<Usage> {
-        let cached: Cached = *self.quota.cache.all().get(&limited.gfid)?;
-        let is_close: bool = demand.exceeds_soft_limit(limited, cached.usage);
+        let (usage, reported_at) =
+            self.quota.cache.all().get(&limited.gfid).map(|it| (it.report.usage, it.reported_at))?;
+        let is_close: bool = demand.exceeds_soft_limit(limited, usage);
         let timeout: Duration = if is_close { policy.hard_timeout } else { policy.soft_timeout };
-        (cached.reported_at.elapsed() < timeout).then_some(cached.usage)
+        (reported_at.elapsed() < timeout).then_some(usage)
     }
 
     /// Logs that a directory crosses its soft limit, or is still above it. The wording is upstream's, for the sake
@@ -218,17 +265,20 @@ impl Brick {
     fn demand(&self, request: &Request<'_>) -> Result<Demand> {
         let entry = |parent: &Gfid, bytes: usize| -> Result<Demand> {
             let directories: Vec<Gfid> = self.ancestry(vec![*parent])?;
-            Ok(Demand { directories, bytes: bytes as i64, adds_object: true, moved: None })
+            Ok(Demand { directories, bytes: bytes as i64, adds_object: true, ..Demand::default() })
         };
-        let data = |gfid: &Gfid, bytes: u64| -> Result<Demand> {
-            let directories: Vec<Gfid> = self.ancestry(self.parents_of(gfid)?)?;
-            Ok(Demand { directories, bytes: i64::try_from(bytes).unwrap_or(i64::MAX), ..Demand::default() })
-        };
+        let data = |gfid: &Gfid, bytes: u64| self.demand_of_data(gfid, bytes);
         match request {
+            // A shard is judged when it is written, and a removal must be able to leave a marker.
+            Request::MkNod(r) if shard::is_internal_directory(r.parent) => Ok(Demand::default()),
+            Request::MkDir(r) if gfid_request(&r.xdata).is_some_and(shard::is_internal_directory) => {
+                Ok(Demand::default())
+            }
             Request::Create(r) if !r.xdata.contains(INTERNAL_FOP) => entry(&r.parent, 0),
             Request::MkNod(r) if !r.xdata.contains(INTERNAL_FOP) => entry(&r.parent, 0),
             Request::MkDir(r) if !heals_directory(&r.xdata) => entry(&r.parent, 0),
             Request::SymLink(r) => entry(&r.parent, r.target.len()),
+            Request::Write(r) if self.rewrites_one_stripe(r)? => Ok(Demand::default()),
             Request::Write(r) => data(&r.gfid, r.size.into()),
             Request::Fallocate(r) => data(&r.gfid, r.size),
             Request::ZeroFill(r) => data(&r.gfid, r.size),
@@ -252,6 +302,39 @@ impl Brick {
         }
     }
 
+    /// Whether a write to a fragment covers at most one stripe, and allocates nothing. A disperse set needs such writes
+    /// to truncate a file or punch a hole, which must be possible at the limit.
+    fn rewrites_one_stripe(&self, write: &Write<'_>) -> Result<bool> {
+        if write.size > FRAGMENT_CHUNK_BYTES {
+            return Ok(false);
+        }
+        let object = self.tree.object(&write.gfid)?;
+        if object.xattr(FRAGMENT_CONFIG)?.is_none() {
+            return Ok(false);
+        }
+        let hole = object.pin()?.open(OFlags::RDONLY)?.seek(SeekFrom::Hole(write.offset));
+        Ok(write.size == 0 || hole.is_ok_and(|hole| hole >= write.offset.saturating_add(write.size.into())))
+    }
+
+    fn demand_of_data(&self, gfid: &Gfid, bytes: u64) -> Result<Demand> {
+        let object = self.tree.object(gfid)?;
+        let stat = object.stat()?;
+        let parents = self.parents(&object, gfid, &stat)?;
+        let base = match parents[..] {
+            [shard::DIRECTORY] => {
+                self.names(&object, &stat)?.first().and_then(|(_, name)| shard::base_of(name))
+            }
+            _ => None,
+        };
+        Ok(Demand {
+            directories: self.ancestry(parents)?,
+            bytes: i64::try_from(bytes).unwrap_or(i64::MAX),
+            base,
+            is_divisible: base.is_none() && object.xattr(shard::FILE_SIZE)?.is_none(),
+            ..Demand::default()
+        })
+    }
+
     /// The demand of an inode that leaves the directories `left` for `parent`. Their common ancestors do not grow.
     fn demand_of_move(&self, gfid: Gfid, left: Vec<Gfid>, parent: Gfid) -> Result<Demand> {
         let unchanged: Vec<Gfid> = self.ancestry(left)?;
@@ -260,7 +343,8 @@ impl Brick {
         let object: Object = self.inode(&gfid)?;
         let stat: Stat = object.stat()?;
         let bytes: i64 = file_usage(&object, &stat)?.unwrap_or_default().bytes;
-        Ok(Demand { directories, bytes, adds_object: true, moved: is_directory(&stat).then_some(gfid) })
+        let moved = is_directory(&stat).then_some(gfid);
+        Ok(Demand { directories, bytes, adds_object: true, moved, ..Demand::default() })
     }
 
     fn parents_of(&self, gfid: &Gfid) -> Result<Vec<Gfid>> {
@@ -325,7 +409,8 @@ impl Brick {
     /// Replaces the disk's size and free space by those of the nearest limit (`deem-statfs`).
     pub(crate) fn deem_statfs(&self, request: &StatFsOf<'_>, mut disk: StatFs) -> Success<StatFs> {
         let Some((gfid, hard)) = self.deemed_limit(&self.policy().quota, request) else { return disk.into() };
-        let used: i64 = self.quota.cache.all().get(&gfid).map_or(0, |cached| cached.usage.bytes.max(0));
+        let used: i64 =
+            self.quota.cache.all().get(&gfid).map_or(0, |cached| cached.report.usage.bytes.max(0));
         disk.blocks = hard as u64 / disk.bsize.max(1);
         disk.bfree = disk.blocks.saturating_sub(used as u64 / disk.bsize.max(1));
         disk.bavail = disk.bfree;

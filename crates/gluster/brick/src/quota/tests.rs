@@ -4,12 +4,12 @@ use std::time::Duration;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{
     ANONYMOUS_FD, Link, Lookup, MkDir, MkNod, Rename, Reply, Request, RmDir, SetXattr, Truncate, Unlink,
-    Write,
+    Write, XattrOp,
 };
 use gluster_format::quota::{self, Limit, Usage};
 use gluster_format::rpc::Caller;
 use gluster_format::xdr::{Reader, Xdr};
-use gluster_format::{Gfid, ROOT};
+use gluster_format::{Gfid, ROOT, shard};
 use rustix::fs::XattrFlags;
 use rustix::io::{Errno, Result};
 use tempfile::TempDir;
@@ -17,7 +17,7 @@ use uuid::Uuid;
 
 use crate::object::Object;
 use crate::tests::{gfid_xdata, is_root, options};
-use crate::{Brick, Call, Client, ClientId, Policy, QuotaPolicy, Response};
+use crate::{Brick, Call, Client, ClientId, Policy, QuotaPolicy, QuotaReport, Response};
 
 const VERSION: u32 = 3;
 
@@ -64,7 +64,7 @@ impl Site {
         self.brick.serve(&Call { caller: &caller, client: &self.client }, 1, request, payload)
     }
 
-    fn answer(&self, ask: impl FnMut(&Gfid) -> Result<Usage>) -> Vec<Result<i32>> {
+    fn answer(&self, ask: impl FnMut(&Gfid) -> Result<QuotaReport>) -> Vec<Result<i32>> {
         let mut replies: Vec<Result<i32>> = Vec::new();
         self.brick.serve_quota_waiters(Duration::ZERO, ask, |response| {
             replies.extend(response.unblocked.iter().map(|pending| op_ret(&pending.reply)));
@@ -75,9 +75,15 @@ impl Site {
     fn call(&self, pid: i32, request: &Request<'_>, payload: &[u8]) -> Result<i32> {
         let ask = |gfid: &Gfid| {
             self.questions.set(self.questions.get() + 1);
-            Ok(self.size(gfid))
+            let object = self.object(gfid);
+            Ok(QuotaReport {
+                usage: self.size(gfid),
+                parents: self.brick.parents(&object, gfid, &object.stat()?)?,
+            })
         };
-        self.start(pid, request, payload).reply.map_or_else(|| self.answer(ask)[0], |reply| op_ret(&reply))
+        // A shard's base file leads to further questions.
+        let waited = || (0..2).find_map(|_| self.answer(ask).pop()).expect("a reply");
+        self.start(pid, request, payload).reply.map_or_else(waited, |reply| op_ret(&reply))
     }
 
     fn mkdir(&self, parent: Gfid, name: &str) -> Result<Gfid> {
@@ -265,7 +271,7 @@ fn a_waiting_write_fails_with_quotad_and_ends_with_its_client() -> Result<()> {
     assert_eq!(site.answer(|_| Err(Errno::NOTCONN)), [Err(Errno::NOTCONN)]);
     assert_eq!(site.start(1, &write(file, 0, 1), b"x").reply, None);
     site.brick.release_client(&site.client);
-    assert_eq!(site.answer(|_| Ok(Usage::default())), []);
+    assert_eq!(site.answer(|_| Ok(QuotaReport::default())), []);
     assert_eq!(site.object(&file).stat()?.st_size, 0);
     Ok(())
 }
@@ -287,5 +293,37 @@ fn only_internal_clients_change_limits_and_cleanup_removes_all() -> Result<()> {
     assert_eq!((clean(a)?, clean(file)?), (4, 2));
     site.brick.set_policy(Policy::default()).expect("a policy");
     assert_eq!((clean(a)?, clean(file)?), (0, 0));
+    Ok(())
+}
+
+#[test]
+fn shards_count_and_are_limited_where_their_base_file_is() -> Result<()> {
+    let Some(site) = Site::new("shards_count_and_are_limited_where_their_base_file_is") else {
+        return Ok(());
+    };
+    let (a, b) = (site.mkdir(ROOT, "a")?, site.mkdir(ROOT, "b")?);
+    let (name, xdata) = (b".shard".into(), gfid_xdata(&shard::DIRECTORY));
+    site.call(1, &Request::MkDir(MkDir { parent: ROOT, name, mode: 0o755, umask: 0, xdata }), &[])?;
+    site.limit(a, quota::LIMIT, 10_240)?;
+    let base = site.file(a, "f", 4096)?;
+    let add = |bytes: i64| {
+        let counters: Vec<u8> = [bytes, 0, bytes / 512, 0].into_iter().flat_map(i64::to_be_bytes).collect();
+        let values = Dict::from_iter([(shard::FILE_SIZE.as_bytes(), Value::Binary(counters.into()))]);
+        site.call(1, &Request::XattrOp(XattrOp { gfid: base, flags: 1, values, ..XattrOp::default() }), &[])
+    };
+    let block = site.file(shard::DIRECTORY, &format!("{}.1", Uuid::from_bytes(base)), 4096)?;
+    add(8192)?;
+    assert_eq!((site.size(&a), site.size(&ROOT)), (usage(8192, 1, 1), usage(8192, 1, 4)));
+    assert_eq!(site.write(1, block, 4096, 4096), Err(Errno::DQUOT));
+    assert_eq!(site.object(&block).stat()?.st_size, 4096);
+    site.rename((a, "f"), (b, "f"))?;
+    assert_eq!(site.write(1, block, 4096, 4096), Ok(4096));
+    add(4096)?;
+    assert_eq!((site.size(&a), site.size(&b)), (usage(0, 0, 1), usage(12_288, 1, 1)));
+    assert_eq!(site.rename((b, "f"), (a, "f")), Err(Errno::DQUOT));
+    add(-8192)?;
+    assert_eq!(site.size(&ROOT), usage(4096, 1, 4));
+    site.unlink(b, "f")?;
+    assert_eq!(site.size(&ROOT), usage(0, 0, 4));
     Ok(())
 }

@@ -7,10 +7,9 @@ use std::time::Duration;
 use gluster_format::Gfid;
 use gluster_format::fop::{Request, Write};
 use gluster_format::lease::Statement;
-use gluster_format::quota::Usage;
 use rustix::io::{Errno, Result};
 
-use super::limits::{Verdict, VolumeUsage};
+use super::limits::{QuotaReport, Verdict, VolumeUsage};
 use crate::admission::error_response;
 use crate::leases::{Incoming, ParkedCall};
 use crate::{Brick, PendingReply, Policy, Response};
@@ -80,20 +79,20 @@ impl Brick {
         (response, Statement::default())
     }
 
-    /// Waits up to `timeout` for requests that need the usage of directories in the whole volume, gets it from `ask`,
+    /// Waits up to `timeout` for requests that need reports on inodes of the whole volume, gets those from `ask`,
     /// executes them and passes their replies to `send`. The server must call this in a loop, on a thread of its own.
     pub fn serve_quota_waiters(
         &self,
         timeout: Duration,
-        mut ask: impl FnMut(&Gfid) -> Result<Usage>,
+        mut ask: impl FnMut(&Gfid) -> Result<QuotaReport>,
         mut send: impl FnMut(Response),
     ) {
         let Batch { calls, directories, .. } = self.quota.waiting.take(timeout);
         let mut fresh = VolumeUsage::new();
         for gfid in directories {
-            fresh
-                .entry(gfid)
-                .or_insert_with(|| ask(&gfid).inspect(|usage| self.quota.cache.record(gfid, *usage)));
+            fresh.entry(gfid).or_insert_with(|| {
+                ask(&gfid).inspect(|report| self.quota.cache.record(gfid, report.clone()))
+            });
         }
         // A client that is gone has lost its locks, so its write could overwrite a newer one.
         for call in calls.into_iter().filter(|call| !call.client.is_disconnected()) {

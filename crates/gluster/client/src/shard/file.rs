@@ -167,7 +167,13 @@ impl<'a> ShardedFile<'a> {
     }
 
     /// Releases the size lock. Returns the file's attributes if the work under the lock was `done`.
-    pub(super) async fn unlock(&self, locked: SizeLock<'_>, done: Result<(), Errno>) -> Result<Iatt, Errno> {
+    pub(super) async fn unlock(
+        &self,
+        mut locked: SizeLock<'_>,
+        done: Result<(), Errno>,
+    ) -> Result<Iatt, Errno> {
+        // After a failure the timer tries again.
+        let _ = self.store_due_block_count(&mut locked).await;
         let attributes: Iatt = self.attributes_of(&locked.base);
         self.state.note_unlocking(attributes.size);
         self.release_if_contended().await;

@@ -3,16 +3,14 @@
 use std::ops::Range;
 
 use gluster_format::dict::{Dict, Value};
-use gluster_format::{Gfid, ROOT};
-use uuid::{Uuid, uuid};
+pub(crate) use gluster_format::shard::{FILE_SIZE, is_internal_directory};
+use gluster_format::{Gfid, ROOT, shard};
+use uuid::Uuid;
 
 use crate::replicate::RequestedXattrs;
 
 /// A big-endian 64-bit number that never changes.
 const BLOCK_SIZE: &str = "trusted.glusterfs.shard.block-size";
-/// Four big-endian 64-bit counters: the size, [`Geometry::cuts`], the number of allocated 512-byte blocks, and
-/// zero. Upstream ignores the second.
-pub(crate) const FILE_SIZE: &str = "trusted.glusterfs.shard.file-size";
 pub(crate) const XATTRS: [&str; 2] = [BLOCK_SIZE, FILE_SIZE];
 
 /// The limits of `features.shard-block-size`.
@@ -29,29 +27,19 @@ pub(crate) struct InternalDirectory {
     pub gfid: Gfid,
 }
 
-pub(crate) const SHARD_DIRECTORY: InternalDirectory = InternalDirectory {
-    name: b".shard",
-    path: "/.shard",
-    gfid: uuid!("be318638-e8a0-4c6d-977d-7a937aa84806").into_bytes(),
-};
+pub(crate) const SHARD_DIRECTORY: InternalDirectory =
+    InternalDirectory { name: b".shard", path: "/.shard", gfid: shard::DIRECTORY };
 
 /// Holds a *marker* for each removed file whose shards still exist. A marker is an empty file, named after the
 /// gfid, with the removed file's xattrs.
-pub(super) const MARKER_DIRECTORY: InternalDirectory = InternalDirectory {
-    name: b".remove_me",
-    path: "/.shard/.remove_me",
-    gfid: uuid!("77dd5a45-dbf5-4592-b31b-b440382302e9").into_bytes(),
-};
+pub(super) const MARKER_DIRECTORY: InternalDirectory =
+    InternalDirectory { name: b".remove_me", path: "/.shard/.remove_me", gfid: shard::MARKER_DIRECTORY };
 
 /// The gfid that the directory `name` in `parent` must get, if it is an internal one.
 pub(crate) fn reserved_gfid(parent: Gfid, name: &[u8]) -> Option<Gfid> {
     let all: [(Gfid, InternalDirectory); 2] =
         [(ROOT, SHARD_DIRECTORY), (SHARD_DIRECTORY.gfid, MARKER_DIRECTORY)];
     all.into_iter().find(|(above, it)| (*above, it.name) == (parent, name)).map(|(_, it)| it.gfid)
-}
-
-pub(crate) fn is_internal_directory(gfid: Gfid) -> bool {
-    [SHARD_DIRECTORY.gfid, MARKER_DIRECTORY.gfid].contains(&gfid)
 }
 
 pub(super) fn marker_name(file: Gfid) -> String {
@@ -72,7 +60,7 @@ pub(super) struct Geometry {
     pub agreed_size: u64,
     pub blocks: u64,
     /// How often data beyond the size has been cut off. A write that takes no lock may be that data, if it has
-    /// relied on a size from before the count rose.
+    /// relied on a size from before the count rose. It is the second counter of [`FILE_SIZE`], which upstream ignores.
     pub cuts: u64,
 }
 

@@ -62,7 +62,7 @@ impl ShardedFile<'_> {
     }
 
     /// Stores the block count and mtime. After a failure they are stored with the next change.
-    async fn store_delayed(&self) {
+    pub(super) async fn store_delayed(&self) {
         if self.state.delayed() == Delayed::default() {
             return;
         }

@@ -144,6 +144,31 @@ impl ShardedFile<'_> {
         Ok(least)
     }
 
+    /// Fills a range and creates its shards. Raises the size to the start of the last one.
+    async fn fill_under_lock(
+        &self,
+        caller: &Caller<'_>,
+        locked: &mut SizeLock<'_>,
+        range: &Range<u64>,
+        contents: Contents<'_>,
+    ) -> Result<(), Errno> {
+        let block_size = self.hint.block_size;
+        if matches!(contents, Contents::Space(_)) && !self.has_quota().await {
+            self.grow(locked, (range.end - 1) / block_size * block_size).await?;
+            let change = |piece| BlockChange::creating(contents.of(piece), &locked.lock);
+            return self.fill(caller, range, change).await.map(drop);
+        }
+        // In order, so that the size never covers bytes that are still to be written, and a quota sees each block.
+        for piece in pieces(range.clone(), block_size) {
+            self.grow(locked, piece.index * block_size).await?;
+            self.store_due_block_count(locked).await?;
+            self.volume.check_file_lock(&locked.lock)?;
+            self.change_block(caller, piece.index, BlockChange::creating(contents.of(piece), &locked.lock))
+                .await?;
+        }
+        Ok(())
+    }
+
     /// Fills a range and raises the size to its end. Returns false if that must be repeated under a new lock: the
     /// size lock does not migrate with the file, so another client can take the new bytes for leftovers.
     async fn extend(
@@ -153,7 +178,6 @@ impl ShardedFile<'_> {
         range: &Range<u64>,
         contents: Contents<'_>,
     ) -> Result<bool, Errno> {
-        let block_size: u64 = self.hint.block_size;
         if locked.base.geometry.size == 0 {
             // Upstream creates the directory at the first write. A write that needs it reports any error.
             let _ = Box::pin(self.sharding.directory(SHARD_DIRECTORY, true)).await;
@@ -164,22 +188,7 @@ impl ShardedFile<'_> {
             Box::pin(self.cut_leftovers(caller, locked)).await?;
         }
         let cuts: u64 = locked.base.geometry.cuts;
-        if let Contents::Space(_) = contents {
-            self.grow(locked, (range.end - 1) / block_size * block_size).await?;
-            self.fill(caller, range, |piece| BlockChange::creating(contents.of(piece), &locked.lock)).await?;
-        } else {
-            // In order, so that the size never covers bytes that are still to be written.
-            for piece in pieces(range.clone(), block_size) {
-                self.grow(locked, piece.index * block_size).await?;
-                self.volume.check_file_lock(&locked.lock)?;
-                self.change_block(
-                    caller,
-                    piece.index,
-                    BlockChange::creating(contents.of(piece), &locked.lock),
-                )
-                .await?;
-            }
-        }
+        self.fill_under_lock(caller, locked, range, contents).await?;
         self.grow(locked, range.end).await?;
         self.volume.check_file_lock(&locked.lock)?;
         Ok(locked.base.geometry.cuts == cuts)
@@ -216,7 +225,8 @@ impl ShardedFile<'_> {
         contents: Contents<'_>,
     ) -> Result<Iatt, Errno> {
         let mut is_filled: bool = false;
-        if range.end <= self.hint.agreed_size {
+        let needs_order = matches!(contents, Contents::Space(_)) && self.has_quota().await;
+        if range.end <= self.hint.agreed_size && !needs_order {
             let (changed, base): (Result<Changed, Errno>, Result<Base, Errno>) = join(
                 self.fill(caller, &range, |piece| BlockChange::if_present(contents.of(piece))),
                 self.base(),
@@ -230,7 +240,11 @@ impl ShardedFile<'_> {
                 && base.geometry.cuts == self.hint.cuts;
             // A block that grows may just have been cut by a truncation that has yet to store the size.
             if is_filled && changed == Changed::InPlace {
-                return Ok(self.attributes_of(&base));
+                let attributes = self.attributes_of(&base);
+                if self.is_block_count_due().await {
+                    Box::pin(self.store_delayed()).await;
+                }
+                return Ok(attributes);
             }
         }
         let finish = async {
@@ -292,17 +306,13 @@ impl ShardedFile<'_> {
     /// Allocates a range that goes beyond the end of the file, and keeps the size. Fails with EOPNOTSUPP if it also
     /// goes beyond the last block, because nothing would lead to further shards.
     async fn reserve(&self, caller: &Caller<'_>, range: Range<u64>, what: Allocation) -> Result<(), Errno> {
-        let locked: SizeLock<'_> = self.lock().await?;
+        let mut locked: SizeLock<'_> = self.lock().await?;
         let block_size: u64 = self.hint.block_size;
         let done: Result<(), Errno> = if (range.end - 1) / block_size > locked.base.geometry.size / block_size
         {
             Err(Errno::OPNOTSUPP)
         } else {
-            self.fill(caller, &range, |piece| {
-                BlockChange::creating(Contents::Space(what).of(piece), &locked.lock)
-            })
-            .await
-            .map(drop)
+            self.fill_under_lock(caller, &mut locked, &range, Contents::Space(what)).await
         };
         self.unlock(locked, done).await.map(drop)
     }

@@ -23,6 +23,8 @@ pub struct DirectoryQuota {
     pub attributes: Iatt,
     /// `None` until the directory has been counted.
     pub usage: Option<Usage>,
+    /// If the inode is a file, the directories in which it has a name.
+    pub parents: Vec<Gfid>,
     /// The values of [`LIMITS`].
     limits: [Option<Limit>; 2],
     /// The transport number of a brick that has the directory.
@@ -38,7 +40,8 @@ impl DirectoryQuota {
     fn merged(self, other: Self, combine: fn(Usage, Usage) -> Usage) -> Self {
         let both: Option<Usage> = self.usage.zip(other.usage).map(|(own, other)| combine(own, other));
         let limits = [0, 1].map(|at| self.limits[at].or(other.limits[at]));
-        Self { usage: both.or(self.usage).or(other.usage), limits, ..self }
+        let parents = if self.parents.is_empty() { other.parents } else { self.parents };
+        Self { usage: both.or(self.usage).or(other.usage), parents, limits, ..self }
     }
 }
 
@@ -106,7 +109,11 @@ impl Volume {
     }
 
     pub(super) async fn brick_quota(&self, brick: usize, gfid: Gfid) -> Result<DirectoryQuota, Errno> {
-        let xdata: Dict<'_> = quota::PUBLIC.iter().map(|name| (name.as_bytes(), Value::Uint(1))).collect();
+        let xdata: Dict<'_> = quota::PUBLIC
+            .iter()
+            .chain(&[quota::PARENTS])
+            .map(|name| (name.as_bytes(), Value::Uint(1)))
+            .collect();
         let request = Request::Lookup(Lookup { gfid, xdata, ..Lookup::default() });
         let answer = HealerClient::new(&self.transport, brick).call(request).await?;
         let (reply, _) = answer.decode::<Reply<'_, PrePost>>()?;
@@ -118,6 +125,7 @@ impl Volume {
         let [space, objects] = LIMITS.map(|name| value(name).map(Limit::decode).transpose().map_err(damaged));
         Ok(DirectoryQuota {
             usage: value(quota::SIZE).map(Usage::decode).transpose().map_err(damaged)?,
+            parents: value(quota::PARENTS).map(quota::decode_parents).unwrap_or_default(),
             limits: [space?, objects?],
             attributes: reply.body.pre.clone(),
             brick,
@@ -134,6 +142,13 @@ impl Volume {
         let bricks = (0..self.subvolumes.len()).flat_map(|at| self.brick_numbers(at));
         let roots = join_all(bricks.map(|brick| self.brick_quota(brick, ROOT))).await;
         roots.iter().flatten().all(|root| root.usage.is_some())
+    }
+
+    /// Whether any brick of subvolume `at` keeps quota figures.
+    pub(crate) async fn is_counted_on(&self, at: usize) -> bool {
+        let roots =
+            join_all(self.brick_numbers(at).into_iter().map(|brick| self.brick_quota(brick, ROOT))).await;
+        roots.iter().flatten().any(|root| root.usage.is_some())
     }
 
     /// Resolves the path of a directory, and creates it on subvolumes that lack it. Follows no symbolic link.

@@ -8,7 +8,8 @@ use gluster_format::dict::{Dict, Value};
 use gluster_format::handshake::Done;
 use gluster_format::program::DUMP;
 use gluster_format::quota::{
-    AGGREGATOR, AGGREGATOR_LOOKUP, AggregatorLookup, AggregatorReply, LegacyIatt, PUBLIC, SIZE, VOLUME_KEY,
+    AGGREGATOR, AGGREGATOR_LOOKUP, AggregatorLookup, AggregatorReply, LegacyIatt, PARENTS, PUBLIC, SIZE,
+    VOLUME_KEY,
 };
 use gluster_format::rpc::Call;
 use gluster_format::xdr::{Reader, Xdr};
@@ -36,9 +37,10 @@ impl Aggregator {
         // A brick fails the operation if the size is missing, so a directory that is not counted yet is empty.
         let value = |name: &str| match name {
             SIZE => Some(found.usage.unwrap_or_default().encode(true)),
+            PARENTS => (!found.parents.is_empty()).then(|| found.parents.concat()),
             _ => found.limit(name).map(|limit| limit.encode()),
         };
-        let names = PUBLIC.into_iter().filter(|name| wanted.contains(name));
+        let names = PUBLIC.into_iter().chain([PARENTS]).filter(|name| wanted.contains(name));
         let xdata: Dict<'_> =
             names.filter_map(|name| Some((name.as_bytes(), Value::Binary(value(name)?.into())))).collect();
         let it = &found.attributes;

@@ -82,7 +82,7 @@ fn serve_quota_waiters(server: &Weak<Server<BrickService>>, number: usize) {
         // A detached brick stays open until this returns.
         brick.serve_quota_waiters(
             gluster_brick::TICK,
-            |gfid| quotad.usage(&brick.policy().quota.volume, gfid),
+            |gfid| quotad.report(&brick.policy().quota.volume, gfid),
             send,
         );
     }

@@ -5,6 +5,7 @@ use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use gluster_brick::QuotaReport;
 use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::quota::{self, AggregatorLookup, AggregatorReply, Usage};
@@ -20,7 +21,7 @@ const OUTAGE_MAX: Duration = Duration::from_secs(60);
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Connects on demand, so a volume without limits needs no `quotad`.
+/// Connects on demand, so a volume without limits or shards needs no `quotad`.
 pub struct Quotad {
     socket: PathBuf,
     stream: Option<UnixStream>,
@@ -34,8 +35,8 @@ impl Quotad {
         Self { socket, stream: None, xid: 0, is_down: false }
     }
 
-    /// Asks for a directory's usage in the whole volume. Fails with ENOTCONN if `quotad` stays unreachable.
-    pub fn usage(&mut self, volume: &str, gfid: &Gfid) -> Result<Usage, Errno> {
+    /// Asks for a directory's usage in the whole volume, or a file's parents. Fails with ENOTCONN if `quotad` stays unreachable.
+    pub fn report(&mut self, volume: &str, gfid: &Gfid) -> Result<QuotaReport, Errno> {
         let started = Instant::now();
         loop {
             let error: io::Error = match self.lookup(volume, gfid) {
@@ -60,7 +61,7 @@ impl Quotad {
     }
 
     /// Makes one call. The connection is kept only if the call was answered.
-    fn lookup(&mut self, volume: &str, gfid: &Gfid) -> io::Result<Result<Usage, Errno>> {
+    fn lookup(&mut self, volume: &str, gfid: &Gfid) -> io::Result<Result<QuotaReport, Errno>> {
         let mut stream: UnixStream =
             self.stream.take().map_or_else(|| UnixStream::connect(&self.socket), Ok)?;
         stream.set_read_timeout(Some(OUTAGE_MAX))?;
@@ -68,6 +69,7 @@ impl Quotad {
         let xdata = Dict::from_iter([
             (quota::VOLUME_KEY.as_bytes(), Value::text(volume)),
             (quota::SIZE.as_bytes(), Value::Int(1)),
+            (quota::PARENTS.as_bytes(), Value::Int(1)),
         ]);
         let request = AggregatorLookup { gfid: *gfid, xdata: xdata.serialize().into(), ..Default::default() };
         self.xid = self.xid.wrapping_add(1);
@@ -80,11 +82,13 @@ impl Quotad {
             return Ok(Err(if is_errno { Errno::from_raw_os_error(reply.errno) } else { Errno::IO }));
         }
         if reply.xdata.is_empty() {
-            return Ok(Ok(Usage::default()));
+            return Ok(Ok(QuotaReport::default()));
         }
         let xdata: Dict<'_> = Dict::deserialize(&reply.xdata).map_err(protocol_error)?;
         // A directory has no size until the crawl reaches it.
         let size: Option<&[u8]> = xdata.get(quota::SIZE).and_then(Value::as_bytes);
-        size.map_or(Ok(Usage::default()), Usage::decode).map(Ok).map_err(protocol_error)
+        let usage = size.map_or(Ok(Usage::default()), Usage::decode).map_err(protocol_error)?;
+        let parents = xdata.get(quota::PARENTS).and_then(Value::as_bytes).map(quota::decode_parents);
+        Ok(Ok(QuotaReport { usage, parents: parents.unwrap_or_default() }))
     }
 }
