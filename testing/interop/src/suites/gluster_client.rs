@@ -7,6 +7,7 @@ mod linearizable;
 mod migration;
 mod mounting;
 mod rebalance;
+mod semantics;
 mod settings;
 mod sharding;
 mod workloads;
@@ -97,6 +98,7 @@ pub fn run(selection: &Selection) -> anyhow::Result<bool> {
             .chain(layouts::SCENARIOS)
             .chain(rebalance::SCENARIOS)
             .chain(sharding::SCENARIOS)
+            .chain(semantics::SCENARIOS)
             .chain(CASES)
             .collect(),
         selection,

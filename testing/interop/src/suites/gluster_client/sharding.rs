@@ -52,8 +52,13 @@ pub const SCENARIOS: &[Scenario<GlusterContext>] = checks![
 ];
 
 fn check(servers: Implementation, name: &str) -> anyhow::Result<()> {
+    run_on_one_server(CHECKS, servers, name)
+}
+
+/// Runs the check `name` of a Python program that begins with `sharding/stage.py`.
+pub fn run_on_one_server(checks: &str, servers: Implementation, name: &str) -> anyhow::Result<()> {
     let script: tempfile::NamedTempFile = tempfile::NamedTempFile::new()?;
-    std::fs::write(script.path(), CHECKS)?;
+    std::fs::write(script.path(), checks)?;
     let (script, lockstep) = (script.path().display(), lockstep::path());
     let line: String = format!("python3 -u {script} {name} {} {servers:?}", lockstep.display());
     let pool: Pool = Pool::start(&[servers])?;

@@ -1,0 +1,114 @@
+# Names and listings while bricks are down.
+
+def makers(kept, spare):
+    """The ways to give a name to something. `kept` and the files in `spare` are on subvolumes that stay."""
+    return {
+        'create': lambda path: os.close(os.open(path, os.O_CREAT | os.O_EXCL)),
+        'mkdir': os.mkdir,
+        'mknod': os.mkfifo,
+        'symlink': lambda path: os.symlink('target', path),
+        'link': lambda path: os.link(kept, path),
+        'rename': lambda path: os.rename(spare.pop(), path),
+    }
+
+def hashes_to_last(kind, path):
+    subvolume = os.getxattr(path.parent, f'dht.file.hashed-subvol.{path.name}').decode()
+    return subvolume.endswith(f'-{KINDS[kind][2] - 1}')
+
+def prepare_outage(kind, place):
+    """Returns the names to create, each with its maker and whether its subvolume will be down."""
+    for name in 'spare', 'old': (place / name).mkdir()
+    spare = [path for number in range(120) if not hashes_to_last(kind, path := place / 'spare' / str(number))]
+    for path in spare[:40]: path.touch()
+    kept = next(path for number in range(99) if not hashes_to_last(kind, path := place / f'kept{number}'))
+    kept.touch()
+    names = [(maker, parent / f'{maker}{n}') for maker in makers(kept, spare) for parent in (place, place / 'old') for n in range(8)]
+    return kept, spare[:40], [(maker, path, hashes_to_last(kind, path)) for maker, path in names]
+
+def create_all(kept, spare, names):
+    ways = makers(kept, spare)
+    return [error(ways[maker], path) for maker, path, _ in names]
+
+def outage_creates():
+    """Exactly the names that hash to a running subvolume can be made, and they outlast the return of the other."""
+    for kind, place in each_volume(['distributed', 'sharded', 'dispersed']):
+        kept, spare, names = prepare_outage(kind, place)
+        # After the rename, only a link file on a running subvolume leads to the data.
+        source = next(path for n in range(99) if hashes_to_last(kind, path := place / f'source{n}'))
+        linked = next(path for n in range(99) if not hashes_to_last(kind, path := place / f'linked{n}'))
+        source.write_text('precious'), source.rename(linked)
+        kill_bricks(kind, last_subvolume(kind), place)
+        for (maker, path, is_down), found in zip(names, create_all(kept, spare, names)):
+            assert found == (errno.ENOTCONN if is_down else None), (path, found)
+        assert error(linked.write_text, 'other') == errno.ENOTCONN
+        made = next(path for maker, path, is_down in names if maker == 'mkdir' and not is_down)
+        for number in range(12):
+            (made / f'd{number}').mkdir()
+            (made / f'd{number}' / 'file').write_text(str(number))
+        held = os.open(made / 'd0', os.O_RDONLY)
+        restart_bricks(kind, place)
+        os.link(linked, 'link', dst_dir_fd=held)
+        fresh = mount_volume(kind, '-fresh')
+        there = lambda path: fresh / path.relative_to(place)
+        assert all(os.path.lexists(there(path)) != is_down for _, path, is_down in names)
+        assert [(there(made) / f'd{number}' / 'file').read_text() for number in range(12)] == list(map(str, range(12)))
+        assert there(linked).read_text() == (there(made) / 'd0' / 'link').read_text() == 'precious'
+        assert all(os.path.isdir(f'{brick}/{made.relative_to(place)}/d11') for brick in brick_paths(kind))
+        sh(f'rm -r {there(made)}')
+
+def outage_creates_like_the_original():
+    """GlusterFS's client makes the same names. Its listing, unlike ours, hides the outage."""
+    for kind, place in each_volume(['distributed']):
+        kept, spare, names = prepare_outage(kind, place)
+        real = Path('/mnt/real')
+        sh(f'mkdir {real}; glusterfs -s {SERVER} --volfile-id {kind} {real}')
+        there = lambda path: real / path.relative_to(place)
+        kill_bricks(kind, last_subvolume(kind), place)
+        found = create_all(there(kept), list(map(there, spare)), [(maker, there(path), _) for maker, path, _ in names])
+        for (_, path, is_down), outcome in zip(names, found): assert (outcome is None) != is_down, (path, outcome)
+        assert error(os.listdir, real / 'old') is None and error(os.listdir, place / 'old') == errno.ENOTCONN
+
+def read_names(entries):
+    """The remaining names of a listing, and the error with which it ends."""
+    names = []
+    return names, error(lambda: names.extend(entry.name for entry in entries))
+
+def fill(directory, count):
+    """Makes more names than one READDIR of the kernel returns."""
+    directory.mkdir()
+    names = {f'{number:0250}' for number in range(count)}
+    for name in names: (directory / name).touch()
+    return names
+
+def outage_listings():
+    for kind, place in each_volume(['distributed', 'sharded', 'dispersed']):
+        partial = mount_volume(kind, '-partial', 'partial-listings')
+        names = fill(place / 'd', 400)
+        (place / 'empty').mkdir()
+        assert set(os.listdir(place / 'd')) == set(os.listdir(partial / 'd')) == names
+        begun = os.scandir(place / 'd')
+        next(begun)
+        reachable = names - set(os.listdir(last_subvolume(kind)[0] + '/d'))
+        kill_bricks(kind, last_subvolume(kind), place, partial)
+        assert read_names(begun)[1] == errno.ENOTCONN
+        listed, failure = read_names(os.scandir(place / 'd'))
+        assert (set(listed), failure) == (reachable, errno.ENOTCONN), (len(listed), failure)
+        assert error(os.listdir, place / 'empty') == error(os.listdir, place) == errno.ENOTCONN
+        assert set(os.listdir(partial / 'd')) == reachable
+        restart_bricks(kind, place)
+        assert set(os.listdir(place / 'd')) == names
+
+def listings_outlast_bricks():
+    """A listing that is under way returns each name once if a replica dies, or a brick restarts."""
+    for kind, place in each_volume(['replicated']):
+        names = fill(place / 'd', 1000)
+        uncached = mount_volume(kind, '-uncached', 'cache-size=0')
+        for victims in [[path] for path in brick_paths(kind)] + [brick_paths(kind)]:
+            listing = os.scandir(uncached / 'd')
+            first = next(listing).name
+            kill_bricks(kind, victims, uncached)
+            if len(victims) > 1: restart_bricks(kind, uncached)
+            rest, failure = read_names(listing)
+            assert (sorted([first] + rest), failure) == (sorted(names), None), (victims, len(rest), failure)
+            restart_bricks(kind, uncached)
+
