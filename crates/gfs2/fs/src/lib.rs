@@ -68,6 +68,7 @@ pub use mount::error::OpenError;
 pub use mount::options::Options;
 pub use mount::resume::Inheritance;
 pub use mount::superblock::{check_sector_size, lock_table};
+pub use operations::data::ReadExtent;
 pub use quota::charge::ignoring_quota_limits;
 pub use quota::state::QuotaMode;
 pub use quota::sync::QuotaUsage;

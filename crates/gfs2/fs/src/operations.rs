@@ -1,5 +1,5 @@
 //! The public operations of a mounted file system, roughly one for each system call.
 
-mod data;
+pub(crate) mod data;
 mod locking;
 mod metadata;

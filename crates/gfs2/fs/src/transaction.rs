@@ -153,10 +153,10 @@ impl Transaction<'_> {
         self.writes.push(DataWrite { offset, source });
     }
 
-    /// On a shared mount, keeps newly allocated data blocks in memory until the commit. The attempt must write all
-    /// their bytes.
+    /// If the device has no page cache, keeps newly allocated data blocks in memory until the commit. The attempt must
+    /// write all their bytes.
     pub fn buffer_new_blocks(&mut self, blocks: Range<u64>) {
-        if self.core.glocks.is_some() && self.core.dirty_data.has_room() {
+        if (self.core.is_device_uncached || self.core.glocks.is_some()) && self.core.dirty_data.has_room() {
             self.buffered_blocks.extend(blocks);
         }
     }

@@ -1,6 +1,7 @@
 //! Deferred deletion of unlinked inodes. An inode may still be open, so it is freed only after the kernel has
 //! sent its last FORGET, and by the last node that references it.
 
+mod announced;
 mod queue;
 
 use std::cell::Cell;
@@ -13,6 +14,7 @@ use crate::error::Error;
 use crate::file_system::FileSystem;
 use crate::glock::iopen::IopenBusy;
 use crate::glock::name::LockMode;
+use announced::AnnouncedLookups;
 use queue::{DeleteQueue, Deletion, Task};
 
 /// The pause between scanning two resource groups for unlinked inodes left by an earlier mount or a failed
@@ -68,6 +70,7 @@ threads::thread_local! {
 #[derive(Debug, Default)]
 pub(crate) struct UnlinkedInodes {
     queue: DeleteQueue,
+    announced: AnnouncedLookups,
     /// Held during each deletion, so that `delete_all_unlinked` leaves none in progress.
     deleting: Mutex<()>,
 }
@@ -106,6 +109,13 @@ impl FileSystem {
         // If another node had replaced the name after the kernel's lookup, the kernel does not know this inode.
         if self.has_lookups(ino) == Some(false) {
             self.unlinked.queue.delete_after(Duration::ZERO, ino);
+        }
+    }
+
+    /// Delays the deletion of an inode that the kernel is about to be told of. A shared mount counts lookups instead.
+    pub(crate) fn announce_lookup(&self, ino: u64) {
+        if !self.is_shared() {
+            self.unlinked.announced.add(ino);
         }
     }
 
@@ -179,6 +189,9 @@ impl FileSystem {
     }
 
     fn examine(&self, ino: u64, deletion: Deletion, is_known: impl Fn(u64) -> bool) {
+        if let Some(delay) = self.unlinked.announced.time_left(ino) {
+            return self.unlinked.queue.examine_after(delay, ino, deletion);
+        }
         // Add the inode before asking the kernel, so that a concurrent FORGET is not missed.
         self.unlinked.queue.add_referenced(ino);
         if self.has_inherited_lookups(ino) && !is_known(ino) {

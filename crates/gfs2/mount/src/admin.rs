@@ -25,7 +25,7 @@ pub fn socket_of_device(device: &Path) -> Result<PathBuf, ControlError> {
 
 fn required_role(command: &ControlRequest) -> Role {
     match command {
-        ControlRequest::Remount { .. } => Role::Admin,
+        ControlRequest::Remount { .. } | ControlRequest::SecondMount { .. } => Role::Admin,
         ControlRequest::FileSystem(request) => match request {
             Request::Quotas => Role::View,
             Request::Limit(..) | Request::Warn(..) | Request::Freeze | Request::Thaw => Role::Operate,

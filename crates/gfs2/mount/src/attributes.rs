@@ -48,7 +48,9 @@ pub fn attr(inode: &Attributes, block_bytes: u32) -> Attr {
 
 /// Builds the reply to LOOKUP and to requests that create an inode, cacheable for `valid`.
 pub fn entry(inode: &Attributes, root: u64, block_bytes: u32, valid: Duration) -> EntryOut {
-    let found = EntryOut::found(attr(inode, block_bytes), inode.generation, valid);
+    // The kernel made the root's inode itself, and would mark it as bad for any other generation.
+    let generation = if inode.ino == root { 0 } else { inode.generation };
+    let found = EntryOut::found(attr(inode, block_bytes), generation, valid);
     EntryOut { nodeid: node_id(inode.ino, root), ..found }
 }
 
@@ -66,8 +68,12 @@ pub fn changes(setattr: &SetattrIn, now: Timestamp) -> AttributeChanges {
     let ignored_flags = if is(FATTR_FH) && !is(FATTR_SIZE) {
         // The kernel is flushing the times of cached writes. The file may have become immutable since.
         Flags::IMMUTABLE | Flags::APPEND_ONLY
-    } else if is(FATTR_ATIME_NOW) && !is(FATTR_MODE | FATTR_UID | FATTR_GID) {
-        // Setting the times to now (`touch`) is allowed on an append-only file.
+    } else if is(FATTR_ATIME_NOW)
+        && is(FATTR_MTIME_NOW | FATTR_CTIME)
+        && !is(FATTR_MODE | FATTR_UID | FATTR_GID)
+    {
+        // Setting both times to now (`touch`) is allowed on an append-only file. With the writeback cache, the kernel
+        // sends its own clock for mtime and ctime.
         Flags::APPEND_ONLY
     } else {
         Flags::default()

@@ -1,34 +1,92 @@
-//! Looks up the capabilities of a request's caller, which FUSE does not transmit.
+//! Looks up what FUSE does not transmit about a request's caller: its capabilities, groups and mappings. Each lookup
+//! takes longer than most requests, so it is made only if the answer matters.
 
-use fuse::Errno;
+use std::fs::File;
+use std::io::{BufRead, BufReader};
+
+use fuse::{Errno, Request};
 use gfs2_fs::ignoring_quota_limits;
 use rustix::process::Pid;
 use rustix::thread::{CapabilitySet, capabilities};
 
-/// Runs a request of `thread`, and again without quota limits if those refused it and the thread may exceed them.
-/// Looking the capability up first would take longer than most requests.
-pub fn with_quota_privilege<T>(thread: u32, request: impl Fn() -> Result<T, Errno>) -> Result<T, Errno> {
-    match request() {
-        Err(Errno::DQUOT) if may_exceed_quotas(thread) => ignoring_quota_limits(request),
-        outcome => outcome,
-    }
+/// The thread that made a request.
+#[derive(Clone, Copy, Debug)]
+pub struct Caller {
+    /// 0 for the kernel's own writeback, and for a thread outside the daemon's PID namespace.
+    thread: u32,
+    uid: u32,
+    gid: u32,
 }
 
-/// Returns whether the thread has `CAP_SYS_RESOURCE` in the daemon's user namespace, and so may exceed
-/// quotas. False for a thread that has exited, and for the kernel's own writeback (thread 0).
-fn may_exceed_quotas(thread: u32) -> bool {
-    let Some(pid) = i32::try_from(thread).ok().and_then(Pid::from_raw) else { return false };
-    let user_namespace = |process: &str| std::fs::read_link(format!("/proc/{process}/ns/user")).ok();
-    capabilities(Some(pid)).is_ok_and(|sets| sets.effective.contains(CapabilitySet::SYS_RESOURCE))
-        && user_namespace(&thread.to_string()).is_some_and(|theirs| Some(theirs) == user_namespace("self"))
+impl Caller {
+    pub fn of(request: &Request<'_>) -> Self {
+        Self { thread: request.pid, uid: request.uid, gid: request.gid }
+    }
+
+    /// Whether the thread has a capability in the daemon's user namespace. If the thread cannot be examined, only root
+    /// is taken to have it.
+    pub fn has(&self, capability: CapabilitySet) -> bool {
+        self.examine(capability).unwrap_or(self.uid == 0)
+    }
+
+    fn examine(&self, capability: CapabilitySet) -> Option<bool> {
+        let pid = i32::try_from(self.thread).ok().and_then(Pid::from_raw)?;
+        let user_namespace = |process: &str| std::fs::read_link(format!("/proc/{process}/ns/user")).ok();
+        Some(
+            capabilities(Some(pid)).ok()?.effective.contains(capability)
+                && Some(user_namespace(&self.thread.to_string())?) == user_namespace("self"),
+        )
+    }
+
+    /// Whether `gid` is the thread's group or, if it can be examined, one of its supplementary groups.
+    pub fn is_in_group(&self, gid: u32) -> bool {
+        let lists_group = |line: String| {
+            line.strip_prefix("Groups:")
+                .is_some_and(|groups| groups.split_whitespace().any(|group| group.parse() == Ok(gid)))
+        };
+        self.gid == gid || self.lines_of("status").any(lists_group)
+    }
+
+    /// Whether the thread has a shared, writable mapping of a file with this inode number. This waits for the lock on
+    /// the thread's address space, which its page fault may hold.
+    pub fn maps_for_writing(&self, ino: u64) -> bool {
+        self.lines_of("maps").any(|line| {
+            let mut fields = line.split_whitespace();
+            matches!(fields.nth(1).map(str::as_bytes), Some([_, b'w', _, b's']))
+                && fields.nth(2).is_some_and(|number| number.parse() == Ok(ino))
+        })
+    }
+
+    fn lines_of(&self, name: &str) -> impl Iterator<Item = String> {
+        let file = File::open(format!("/proc/{}/{name}", self.thread));
+        // Names of files and commands need not be UTF-8.
+        let lines = file.into_iter().flat_map(|file| BufReader::new(file).split(b'\n').map_while(Result::ok));
+        lines.map(|line| String::from_utf8_lossy(&line).into_owned())
+    }
+
+    /// Runs a request, and again without quota limits if those refused it and the thread has `CAP_SYS_RESOURCE`.
+    /// Writeback is always limited.
+    pub fn with_quota_privilege<T>(&self, request: impl Fn() -> Result<T, Errno>) -> Result<T, Errno> {
+        match request() {
+            Err(Errno::DQUOT) if self.examine(CapabilitySet::SYS_RESOURCE) == Some(true) => {
+                ignoring_quota_limits(request)
+            }
+            outcome => outcome,
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::may_exceed_quotas;
+    use super::*;
 
     #[test]
-    fn exited_threads_and_kernel_writeback_are_limited() {
-        assert!(!may_exceed_quotas(0) && !may_exceed_quotas(u32::MAX) && !may_exceed_quotas(i32::MAX as u32));
+    fn a_thread_that_cannot_be_examined_has_only_what_its_ids_imply() {
+        for thread in [0, u32::MAX, i32::MAX as u32] {
+            let [root, user] = [0, 1000].map(|uid| Caller { thread, uid, gid: 7 });
+            assert_eq!(root.examine(CapabilitySet::SYS_RESOURCE), None);
+            assert!(root.has(CapabilitySet::FSETID) && !user.has(CapabilitySet::FSETID));
+            assert!(user.is_in_group(7) && !user.is_in_group(0) && !user.maps_for_writing(1));
+        }
     }
 }

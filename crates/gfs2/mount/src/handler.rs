@@ -1,9 +1,12 @@
 //! Translates FUSE requests into file system operations.
 
+mod atime;
 mod file;
 mod ioctl;
 mod locks;
+mod mapped;
 mod namespace;
+mod write;
 mod xattr;
 
 use std::os::fd::OwnedFd;
@@ -14,10 +17,7 @@ use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::sync::mpsc::Receiver;
 use std::time::Duration;
 
-use fuse::abi::{
-    AttrOut, EntryOut, FATTR_SIZE, FITRIM, FOPEN_CACHE_DIR, FOPEN_KEEP_CACHE, IoctlIn, OpenOut,
-    READ_LOCKOWNER, RELEASE_FLOCK_UNLOCK, ROOT_ID, ReadIn, SetattrIn, StatfsOut,
-};
+use fuse::abi::{AttrOut, EntryOut, FITRIM, IoctlIn, ROOT_ID, StatfsOut};
 use fuse::{Answer, Call, Device, Errno, MountFlags, Notifier, Operation, Request};
 use gfs2_fs::{
     Attributes, Delivery, Error, FileSystem, FileType, HandoverKey, HandoverStore, LockDlm, Resends,
@@ -27,13 +27,14 @@ use rustc_hash::FxHashSet;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use supervisor::mount::Traffic;
 
-use crate::attributes::{CACHE_TIMEOUT, attr, decode_device};
+use crate::attributes::{self, CACHE_TIMEOUT, attr, decode_device};
+use crate::caller::Caller;
 use crate::dentry_names::DentryNames;
 use crate::handover_table::HandoverTable;
 use crate::kernel_cache::may_cache_dentries;
 use crate::low_space::LowSpace;
+use crate::mappings::Mappings;
 use crate::options::MountRequest;
-use crate::{attributes, caller, privileges};
 
 type Outcome = Result<Answer, Errno>;
 
@@ -60,7 +61,9 @@ pub struct SharedState {
 /// that is resent after a worker restart is not executed twice.
 pub struct Handler {
     pub fs: Arc<FileSystem>,
-    pub low_space: LowSpace,
+    /// Present if the mount has the kernel's writeback cache, which only earlier releases negotiated.
+    pub low_space: Option<LowSpace>,
+    mappings: Arc<Mappings>,
     pub traffic: Traffic,
     notifier: Notifier<Arc<Device>>,
     /// The bits of the current `MountFlags`, which a remount changes.
@@ -95,7 +98,8 @@ fn now() -> Timestamp {
 impl Handler {
     pub fn new(
         mounted: Mounted,
-        low_space: LowSpace,
+        low_space: Option<LowSpace>,
+        is_resumed: bool,
         notifier: Notifier<Arc<Device>>,
         request: &MountRequest,
     ) -> Result<Self, Error> {
@@ -106,6 +110,8 @@ impl Handler {
         let caches_dentries: bool = !is_shared || may_cache_dentries(&notifier, request);
         Ok(Self {
             fs,
+            // With the writeback cache, the kernel keeps the times itself, and gets no answer about holes.
+            mappings: Arc::new(Mappings::new(is_resumed && low_space.is_none())),
             low_space,
             traffic: Traffic::default(),
             wants_zero_copy: request.over_io_uring,
@@ -164,6 +170,7 @@ impl Handler {
 
     fn entry(&self, inode: &Attributes) -> EntryOut {
         let entry = attributes::entry(inode, self.root, self.block_bytes, self.cache_timeout());
+        let entry = if self.mappings.report(inode) { EntryOut { attr_valid: 0, ..entry } } else { entry };
         if self.caches_dentries { entry } else { entry.looked_up_each_time() }
     }
 
@@ -190,21 +197,15 @@ impl Handler {
             Operation::Setlkw(_) | Operation::Forget(_) | Operation::BatchForget(_) | Operation::Interrupt(_)
         );
         let _resend = is_ordered.then(|| self.resends.begin(self.delivery(&request)));
-        if let Operation::Read(read) = request.operation {
-            let (ino, ReadIn { offset, size, read_flags, .. }) = (self.ino(request.node), *read);
-            // Direct reads carry a lock owner; reads that fill the page cache do not.
-            if self.is_shared && read_flags & READ_LOCKOWNER == 0 {
-                let _reply_guard = self.fs.begin_reply();
-                return call.answer_read(size, |into| {
-                    self.fs.read_for_page_cache(ino, offset, into).map_err(errno_of)
-                });
-            }
-            return self.read(call, ino, offset, size);
+        if let Operation::Read(&read) = request.operation {
+            return self.read(call, read);
         }
-        if matches!(request.operation, Operation::Getattr(args) if self.low_space.must_defer(&self.fs, args))
+        if let (Operation::Getattr(args), Some(low_space)) = (request.operation, &self.low_space)
+            && low_space.must_defer(&self.fs, args)
         {
-            return self.low_space.defer(call);
+            return low_space.defer(call);
         }
+        self.write_back_for(&request);
         if let (Operation::Write(..), Some(shared)) = (request.operation, &self.shared) {
             return self.write_shared(call, &shared.handover);
         }
@@ -213,7 +214,7 @@ impl Handler {
             return dlm.interrupt(request.number());
         }
         let _reply_guard = self.fs.begin_reply();
-        let outcome: Outcome = caller::with_quota_privilege(request.pid, || self.answer_once(&request));
+        let outcome: Outcome = Caller::of(&request).with_quota_privilege(|| self.answer_once(&request));
         if let (Some(shared), Ok(answer)) = (&self.shared, &outcome) {
             shared.names.observe(&request, answer);
         }
@@ -228,22 +229,16 @@ impl Handler {
 
     /// Whether `-o sync` or `-o dirsync` demands a commit before the reply. The kernel sends no FSYNC for metadata.
     fn is_synchronous(&self, operation: &Operation<'_>) -> bool {
-        match operation {
-            Operation::Setattr(_) | Operation::Fallocate(_) => self.flags().contains(MountFlags::SYNCHRONOUS),
-            other => {
-                is_non_idempotent(other)
-                    && self.flags().intersects(MountFlags::SYNCHRONOUS | MountFlags::DIRSYNC)
-            }
-        }
+        is_non_idempotent(operation) && self.flags().intersects(MountFlags::SYNCHRONOUS | MountFlags::DIRSYNC)
     }
 
     /// Answers the GETATTR requests deferred by `LowSpace`, each after writing back the file's dirty pages.
     /// Returns when the channel closes.
-    pub fn answer_deferred_getattrs(&self, calls: &Receiver<Call>) {
+    pub fn answer_deferred_getattrs(&self, low_space: &LowSpace, calls: &Receiver<Call>) {
         for call in calls {
             let node = call.request().node;
             let ino = self.ino(node);
-            let answer = self.low_space.write_back(node, ino).and_then(|()| {
+            let answer = low_space.write_back(node, ino).and_then(|()| {
                 let inode = self.fs.attributes(ino).map_err(errno_of)?;
                 Ok(Answer::Attr(AttrOut::new(attr(&inode, self.block_bytes), Duration::ZERO)))
             });
@@ -289,17 +284,19 @@ impl Handler {
         match request.operation {
             Operation::Lookup(name) => self.lookup(ino, name),
             Operation::Forget(times) => {
-                self.fs.forget(ino, times);
+                self.forget(ino, times);
                 Ok(Answer::Done)
             }
             Operation::BatchForget(all) => {
-                all.iter().for_each(|one| self.fs.forget(self.ino(one.nodeid), one.nlookup));
+                all.iter().for_each(|one| self.forget(self.ino(one.nodeid), one.nlookup));
                 Ok(Answer::Done)
             }
             Operation::Getattr(_) => self.attributes(&self.fs.attributes(ino).map_err(errno_of)?),
-            Operation::Setattr(args) => self.set_attributes(ino, args),
+            Operation::Setattr(args) => {
+                self.attributes(&self.set_attributes(ino, args, Caller::of(request)).map_err(errno_of)?)
+            }
             Operation::Readlink => {
-                self.update_atime(ino, MountFlags::NOATIME);
+                self.update_atime(ino, false, 0);
                 self.fs.read_link(ino).map(Answer::Bytes).map_err(errno_of)
             }
             Operation::Mknod(args, name) => {
@@ -327,37 +324,12 @@ impl Handler {
                 self.rename((ino, name.as_bytes()), (self.ino(new_dir), new_name.as_bytes()), flags)
             }
             Operation::Open(args) => self.open(ino, args.flags),
-            Operation::Opendir(_) => {
-                self.update_atime(ino, MountFlags::NOATIME | MountFlags::NODIRATIME);
-                let open_flags = if self.is_shared { 0 } else { FOPEN_KEEP_CACHE | FOPEN_CACHE_DIR };
-                Ok(Answer::Opened(OpenOut { open_flags, ..OpenOut::default() }))
-            }
-            Operation::Release(release) => {
-                self.low_space.closed(ino, release.fh);
-                if release.release_flags & RELEASE_FLOCK_UNLOCK != 0 {
-                    self.flock(ino, release.lock_owner, libc::F_UNLCK, false, request)?;
-                }
-                if let Some(dlm) = self.dlm() {
-                    dlm.release_plocks_of_file(ino, release.fh)?;
-                }
-                let mapping: HandoverKey = HandoverKey::Mapping { ino, open_file: release.fh };
-                if self.shared.as_ref().is_some_and(|shared| shared.handover.remove(mapping).is_some()) {
-                    self.fs.remove_mapping(ino);
-                }
-                self.fs.release_reservation(ino);
-                self.fs.expect_forget(ino);
-                Ok(Answer::Done)
-            }
+            Operation::Opendir(args) => self.open_directory(ino, args.flags),
+            Operation::Release(release) => self.release(ino, release, request),
             Operation::Releasedir(_) => Ok(Answer::Done),
             Operation::Readdir(read) => self.list(ino, read, false),
             Operation::Readdirplus(read) => self.list(ino, read, true),
-            Operation::Write(write, bytes) => {
-                self.drop_privileges(ino, write).map_err(errno_of)?;
-                let done =
-                    self.fs.write(ino, write.offset, bytes).and_then(|()| self.sync_if_requested(write));
-                self.low_space.written(&self.fs, request.node, ino, write, &done);
-                done.map(|()| Answer::Written(write.size)).map_err(errno_of)
-            }
+            Operation::Write(write, bytes) => self.write(request, write, bytes),
             Operation::Setlk(args) => self.lock(ino, args, false, request),
             Operation::Setlkw(args) => self.lock(ino, args, true, request),
             Operation::Getlk(args) => self.test_lock(ino, args, request),
@@ -365,7 +337,9 @@ impl Handler {
                 let dlm = self.dlm().ok_or(Errno::NOSYS)?;
                 dlm.release_plocks_of_owner(ino, flush.lock_owner).map(|()| Answer::Done)
             }
-            Operation::Fallocate(args) => self.allocate(ino, args),
+            Operation::Fallocate(args) => {
+                self.allocate(ino, args, Caller::of(request)).map(|()| Answer::Done).map_err(errno_of)
+            }
             Operation::Lseek(args) => self.seek(ino, args),
             Operation::Fsync(_) | Operation::Fsyncdir(_) | Operation::Syncfs => {
                 self.fs.sync().map(|()| Answer::Done).map_err(errno_of)
@@ -383,23 +357,26 @@ impl Handler {
                 self.set_xattr(ino, name, value, flags, setxattr_flags)
             }
             Operation::Removexattr(name) => self.remove_xattr(ino, name),
-            Operation::Ioctl(IoctlIn { cmd: FITRIM, .. }, bytes) => self.trim(request.uid, bytes),
+            Operation::Ioctl(IoctlIn { cmd: FITRIM, .. }, bytes) => self.trim(Caller::of(request), bytes),
             Operation::Ioctl(args, bytes) => self.ioctl(ino, args, bytes),
             _ => Err(Errno::NOSYS),
         }
     }
 
     fn attributes(&self, inode: &Attributes) -> Outcome {
-        Ok(Answer::Attr(AttrOut::new(attr(inode, self.block_bytes), self.cache_timeout())))
+        let valid = if self.mappings.report(inode) { Duration::ZERO } else { self.cache_timeout() };
+        Ok(Answer::Attr(AttrOut::new(attr(inode, self.block_bytes), valid)))
     }
 
-    fn set_attributes(&self, ino: u64, args: &SetattrIn) -> Outcome {
-        let changes = privileges::apply_to_setattr(&self.fs, ino, args, attributes::changes(args, now()))
-            .map_err(errno_of)?;
-        if args.valid & FATTR_SIZE != 0 {
-            self.fs.resize(ino, args.size).map_err(errno_of)?;
-        }
-        self.attributes(&self.fs.set_attributes(ino, &changes).map_err(errno_of)?)
+    /// Tells the kernel of a change that it does not expect from the request. This waits for no kernel lock, and fails
+    /// only after unmount.
+    fn invalidate_attributes(&self, ino: u64) {
+        let _ = self.notifier.invalidate_inode(self.node_id(ino), -1, 0);
+    }
+
+    fn forget(&self, ino: u64, times: u64) {
+        self.mappings.forgotten(ino);
+        self.fs.forget(ino, times);
     }
 
     fn statfs(&self) -> Outcome {

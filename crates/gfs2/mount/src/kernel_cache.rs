@@ -1,6 +1,8 @@
-//! Invalidates the kernel's caches on a shared mount, through FUSE notifications.
+//! Invalidates the kernel's caches, through FUSE notifications.
 
+use std::sync::mpsc::sync_channel;
 use std::sync::{Arc, LazyLock};
+use std::time::Duration;
 
 use fuse::{Device, Notifier};
 use gfs2_fs::{CacheInvalidator, PAGES_THREAD};
@@ -32,13 +34,23 @@ impl KernelCache {
 /// Returns whether the kernel may cache the dentries of a shared mount. It must be able to expire them all (FUSE 7.44),
 /// which this function tries. That also detaches whatever is mounted on any of them, even on one without a timeout.
 pub fn may_cache_dentries(notifier: &Notifier<Arc<Device>>, request: &MountRequest) -> bool {
-    !request.has_submounts && notifier.expire_all().is_ok()
+    request.has_submounts != Some(true) && notifier.expire_all().is_ok()
 }
 
 /// Runs a notification that may wait for the replies to other requests, or for other notifications.
 pub fn spawn_notification(notify: impl FnOnce() + Send + 'static) {
     static THREADS: LazyLock<ThreadPool> = LazyLock::new(|| ThreadPool::new(PAGES_THREAD, usize::MAX));
     THREADS.run(notify).expect("a thread can be started");
+}
+
+/// Like `spawn_notification`, but waits for the result. Returns `None` after `timeout`, and lets `notify` continue.
+pub fn notify_within<T: Send + 'static>(
+    timeout: Duration,
+    notify: impl FnOnce() -> T + Send + 'static,
+) -> Option<T> {
+    let (sender, receiver) = sync_channel(1);
+    spawn_notification(move || drop(sender.send(notify())));
+    receiver.recv_timeout(timeout).ok()
 }
 
 impl CacheInvalidator for KernelCache {

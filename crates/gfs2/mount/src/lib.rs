@@ -15,11 +15,13 @@ mod handler;
 mod handover_table;
 mod kernel_cache;
 mod low_space;
+mod mappings;
 mod namespace;
 mod options;
 mod privileges;
 mod remount;
 mod report;
+mod second_mount;
 mod start;
 mod worker;
 

@@ -1,4 +1,5 @@
-//! Reports ENOSPC and EDQUOT to applications despite the kernel's writeback cache.
+//! Reports ENOSPC and EDQUOT to applications on a mount that release 0.1.0 or 0.2.0 has made. Those negotiated the
+//! kernel's writeback cache, which stays on until the unmount.
 //!
 //! With that cache, write(2) succeeds before the daemon sees the data, and the application might never learn
 //! that it did not fit. So while free space is low:
@@ -46,9 +47,7 @@ pub fn dirty_share() -> (u64, u64) {
 pub struct LowSpace {
     notifier: Notifier<Arc<Device>>,
     low_bytes: u64,
-    /// The FUSE writeback cache is enabled.
-    has_writeback_cache: bool,
-    /// Quotas are enforced while the writeback cache is enabled, which is treated like low space.
+    /// Quotas are enforced, which is treated like low space.
     enforces_quotas: AtomicBool,
     /// Sends deferred GETATTR requests to a thread outside the FUSE server; `None` once the mount has ended.
     deferred: Mutex<Option<Sender<Call>>>,
@@ -60,28 +59,18 @@ pub struct LowSpace {
 impl LowSpace {
     /// Creates the detector of low free space, and the channel of deferred GETATTR requests to pass to
     /// `Handler::answer_deferred_getattrs`.
-    pub fn new(notifier: Notifier<Arc<Device>>, has_writeback_cache: bool) -> (Self, Receiver<Call>) {
+    pub fn new(notifier: Notifier<Arc<Device>>) -> (Self, Receiver<Call>) {
         let (deferred, receiver) = channel();
         // Leave a margin: the kernel caches more data while earlier writes are still being allocated.
         let low_bytes = 4 * dirty_share().1.max(DIRTY_BYTES_MIN);
         let deferred = Mutex::new(Some(deferred));
         let enforces_quotas = AtomicBool::new(false);
-        (
-            Self {
-                notifier,
-                low_bytes,
-                has_writeback_cache,
-                enforces_quotas,
-                deferred,
-                refused: Mutex::default(),
-            },
-            receiver,
-        )
+        (Self { notifier, low_bytes, enforces_quotas, deferred, refused: Mutex::default() }, receiver)
     }
 
     /// Records whether quota limits are enforced.
     pub fn set_enforces_quotas(&self, is_enforced: bool) {
-        self.enforces_quotas.store(is_enforced && self.has_writeback_cache, Relaxed);
+        self.enforces_quotas.store(is_enforced, Relaxed);
     }
 
     fn refused(&self) -> MutexGuard<'_, FxHashMap<u64, Errno>> {
@@ -137,10 +126,7 @@ impl LowSpace {
     /// is so if free space is low and the file is written through the writeback cache: the kernel then sends
     /// GETATTR before each write(2), which is the chance to report ENOSPC.
     pub fn must_defer(&self, fs: &FileSystem, getattr: &GetattrIn) -> bool {
-        self.has_writeback_cache
-            && getattr.getattr_flags & GETATTR_FH != 0
-            && getattr.fh == WRITEBACK_HANDLE
-            && self.is_low(fs)
+        getattr.getattr_flags & GETATTR_FH != 0 && getattr.fh == WRITEBACK_HANDLE && self.is_low(fs)
     }
 
     /// Queues a GETATTR request to be answered after writeback.

@@ -54,8 +54,9 @@ pub struct MountRequest {
     pub over_io_uring: bool,
     /// flock(2) and POSIX locks apply only on this node (`localflocks`).
     pub has_local_locks: bool,
-    /// Other file systems will be mounted on this one (`submounts`).
-    pub has_submounts: bool,
+    /// Whether other file systems may be mounted on this one (`submounts`, `nosubmounts`). The helper always tells the
+    /// daemon. A worker without either option continues a mount of an earlier release, whose kernel caches dentries.
+    pub has_submounts: Option<bool>,
     /// `lockproto=lock_dlm` was given, which overrides the superblock.
     pub is_shared: bool,
     /// Overrides the superblock's lock table name (`locktable=`).
@@ -98,13 +99,13 @@ impl MountRequest {
             flags: MountFlags::empty(),
             labels: Vec::new(),
             options: Options::default(),
-            commit: Duration::from_secs(60),
+            commit: Duration::from_secs(30),
             statfs_quantum: Duration::from_secs(30),
             quota_quantum: Duration::from_secs(60),
             exits_on_withdraw: false,
             over_io_uring: false,
             has_local_locks: false,
-            has_submounts: false,
+            has_submounts: None,
             is_shared: false,
             lock_table: None,
             waits_for_quorum: true,
@@ -150,6 +151,21 @@ impl MountRequest {
         Ok(wanted)
     }
 
+    /// Whether this mount behaves as a further one of its device with `options` asks. The flags that the kernel applies to
+    /// each mount by itself, such as `nosuid`, may differ.
+    pub fn satisfies(&self, options: &str) -> bool {
+        let shared = |request: &Self| {
+            let of_daemon = MountFlags::NOATIME
+                | MountFlags::NODIRATIME
+                | MountFlags::STRICTATIME
+                | MountFlags::SYNCHRONOUS
+                | MountFlags::DIRSYNC;
+            let request = Self { flags: request.flags & of_daemon, ..request.clone() };
+            (request.remountable_options(), request.has_local_locks, request.lock_table)
+        };
+        self.remounted(options).is_ok_and(|wanted| shared(&wanted) == shared(self))
+    }
+
     /// Encodes all remountable settings as an option string, from which `remounted` restores them in the next
     /// worker.
     pub fn remountable_options(&self) -> String {
@@ -180,7 +196,8 @@ impl MountRequest {
     /// If the device or the directory does not exist.
     pub fn daemon_arguments(&self) -> io::Result<[OsString; 4]> {
         let read_only = if self.flags.contains(MountFlags::RDONLY) { ",ro" } else { "" };
-        let options = format!("{}{read_only}", self.option_string);
+        let submounts = if self.has_submounts.is_none() { ",submounts" } else { "" };
+        let options = format!("{}{read_only}{submounts}", self.option_string);
         let (device, directory) = (self.device.canonicalize()?, self.directory.canonicalize()?);
         Ok([device.into(), directory.into(), "-o".into(), options.into()])
     }
@@ -214,7 +231,7 @@ impl MountRequest {
             Setting::Journal(jid) => self.options.jid = jid,
             Setting::OverIoUring => self.over_io_uring = true,
             Setting::LocalLocks => self.has_local_locks = true,
-            Setting::Submounts => self.has_submounts = true,
+            Setting::Submounts(has_submounts) => self.has_submounts = Some(has_submounts),
             Setting::Shared(is_shared) => (self.options.is_nolock, self.is_shared) = (!is_shared, is_shared),
             Setting::LockTable(table) => self.lock_table = Some(table),
             Setting::MemoryBytes(bytes) => self.options.memory_bytes = bytes,
@@ -264,6 +281,17 @@ mod tests {
         assert_eq!((successor.flags, &successor.options), (third.flags, &third.options));
         assert_eq!((successor.commit, successor.exits_on_withdraw), (Duration::from_secs(7), true));
         assert!(matches!(first.remounted("memory=8"), Err(RemountError::Fixed(_))));
+    }
+
+    #[test]
+    fn a_second_mount_may_differ_only_in_what_the_kernel_applies() {
+        let first = read("/dev/sdb1 /mnt -o quota=on").unwrap();
+        for options in ["rw", "quota=on,relatime", "nosuid,nodev,acl"] {
+            assert!(first.satisfies(options), "{options}");
+        }
+        for options in ["quota=off", "noatime", "sync", "memory=8", "localflocks"] {
+            assert!(!first.satisfies(options), "{options}");
+        }
     }
 
     #[test]

@@ -2,22 +2,33 @@
 //! `HANDLE_KILLPRIV_V2`, the kernel leaves that to the server.
 
 use fuse::Errno;
-use fuse::abi::{FATTR_GID, FATTR_KILL_SUIDGID, FATTR_UID, SetattrIn};
-use gfs2_fs::{AttributeChanges, Error, FileSystem, FileType, Flags, Namespace};
+use gfs2_fs::{AttributeChanges, Attributes, Error, FileSystem, FileType, Flags, Namespace};
+use rustix::thread::CapabilitySet;
+
+use crate::caller::Caller;
 
 const SETUID: u32 = 0o4000;
 const SETGID: u32 = 0o2000;
 const GROUP_EXECUTES: u32 = 0o010;
 
-/// Returns `mode` without setuid, and without setgid if the file is group-executable
-/// (`setattr_should_drop_suidgid`).
-fn without_suid_sgid(mode: u32) -> u32 {
-    let group = if mode & GROUP_EXECUTES != 0 { SETGID } else { 0 };
-    mode & !SETUID & !group
+/// Returns `mode` without setuid, and without setgid unless the caller could set that and it has no effect on
+/// execution (`setattr_should_drop_suidgid`).
+fn without_set_id(mode: u32, gid: u32, caller: Caller) -> u32 {
+    let keeps_setgid = mode & (SETGID | GROUP_EXECUTES) == SETGID
+        && (caller.is_in_group(gid) || caller.has(CapabilitySet::FSETID));
+    mode & !SETUID & !if keeps_setgid { 0 } else { SETGID }
 }
 
-fn drop_capabilities(fs: &FileSystem, ino: u64) -> Result<(), Error> {
-    match fs.remove_xattr(ino, Namespace::Security, b"capability") {
+fn drop_capabilities(fs: &FileSystem, inode: &Attributes) -> Result<(), Error> {
+    if !inode.has_xattrs {
+        return Ok(());
+    }
+    let (ino, name) = (inode.ino, b"capability");
+    // Reading first keeps an append-only file without capabilities from refusing the removal.
+    match fs
+        .xattr(ino, Namespace::Security, name)
+        .and_then(|_| fs.remove_xattr(ino, Namespace::Security, name))
+    {
         Err(Error::Refused(Errno::NODATA)) => Ok(()),
         done => done,
     }
@@ -33,16 +44,23 @@ fn mode_change(mode: u32) -> AttributeChanges {
     }
 }
 
-/// Removes a file's capabilities and its setuid and setgid bits before a write.
-pub fn drop_all(fs: &FileSystem, ino: u64) -> Result<(), Error> {
-    let inode = fs.attributes(ino)?;
-    if inode.has_xattrs {
-        drop_capabilities(fs, ino)?;
+/// Removes a file's capabilities before its content changes, and its set-ID bits unless `keeps_set_id` finds that the
+/// caller has `CAP_FSETID`. Returns whether the mode has changed, which the kernel must then be told.
+pub fn drop_before_change(
+    fs: &FileSystem,
+    inode: &Attributes,
+    caller: Caller,
+    keeps_set_id: impl FnOnce() -> bool,
+) -> Result<bool, Error> {
+    drop_capabilities(fs, inode)?;
+    if inode.mode & (SETUID | SETGID) == 0 || keeps_set_id() {
+        return Ok(false);
     }
-    if without_suid_sgid(inode.mode) != inode.mode {
-        fs.set_attributes(ino, &mode_change(without_suid_sgid(inode.mode)))?;
+    let mode = without_set_id(inode.mode, inode.gid, caller);
+    if mode == inode.mode {
+        return Ok(false);
     }
-    Ok(())
+    fs.set_attributes(inode.ino, &mode_change(mode)).map(|_| true)
 }
 
 /// Clears the setgid bit after an unprivileged caller outside the file's group has changed its ACL.
@@ -54,29 +72,22 @@ pub fn drop_setgid(fs: &FileSystem, ino: u64) -> Result<(), Error> {
     fs.set_attributes(ino, &mode_change(mode & !SETGID)).map(drop)
 }
 
-/// Removes capabilities, and adds the clearing of setuid and setgid to `changes`, if the SETATTR request
-/// requires that.
-pub fn apply_to_setattr(
+/// Removes capabilities, and adds the clearing of setuid and setgid to `changes`, if they name an owner or a group.
+pub fn apply_to_chown(
     fs: &FileSystem,
     ino: u64,
-    setattr: &SetattrIn,
+    caller: Caller,
     changes: AttributeChanges,
 ) -> Result<AttributeChanges, Error> {
-    let is = |bits: u32| setattr.valid & bits != 0;
-    if !is(FATTR_KILL_SUIDGID | FATTR_UID | FATTR_GID) {
+    if changes.uid.is_none() && changes.gid.is_none() {
         return Ok(changes);
     }
     let inode = fs.attributes(ino)?;
-    if inode.file_type() != Some(FileType::Regular) {
+    if inode.file_type() == Some(FileType::Directory) {
         return Ok(changes);
     }
-    if inode.has_xattrs {
-        drop_capabilities(fs, ino)?;
-    }
-    let mode = changes.mode.unwrap_or(inode.mode);
-    Ok(if without_suid_sgid(mode) == mode {
-        changes
-    } else {
-        AttributeChanges { mode: Some(without_suid_sgid(mode)), ..changes }
-    })
+    drop_capabilities(fs, &inode)?;
+    let before = changes.mode.unwrap_or(inode.mode);
+    let mode = without_set_id(before, inode.gid, caller);
+    Ok(if mode == before { changes } else { AttributeChanges { mode: Some(mode), ..changes } })
 }

@@ -31,6 +31,11 @@ pub enum ControlRequest {
         /// The comma-separated options, as given to `-o`.
         remount: String,
     },
+    /// Asks whether the options of a further mount of the device equal those in effect. A refusal holds a warning.
+    SecondMount {
+        /// The comma-separated options, as given to `-o`.
+        second_mount: String,
+    },
     /// A request that the file system itself executes.
     FileSystem(admin::Request),
 }
@@ -96,6 +101,13 @@ impl Controller<'_> {
                 "this node's lock manager is too old to hand its locks to a new daemon; unmount the file system and mount it again".to_owned(),
             ),
             ControlRequest::FileSystem(request) => handler.fs.administer(request),
+            ControlRequest::SecondMount { second_mount } => match self.request() {
+                first if first.satisfies(&second_mount) => Reply::Done,
+                first => Reply::Refused(format!(
+                    "it is already mounted, and the options of that mount apply instead of `{second_mount}`: {}",
+                    first.remountable_options()
+                )),
+            },
             ControlRequest::Remount { remount } => self
                 .apply_remount(handler, &remount)
                 .map_or_else(|why| Reply::Refused(why.to_string()), |()| Reply::Done),
@@ -117,7 +129,9 @@ impl Controller<'_> {
         handler.fs.set_read_only(is_read_only)?;
         handler.fs.set_quota_mode(wanted.options.quota)?;
         handler.fs.set_discards(wanted.options.discard);
-        handler.low_space.set_enforces_quotas(wanted.options.quota.is_enforced());
+        if let Some(low_space) = &handler.low_space {
+            low_space.set_enforces_quotas(wanted.options.quota.is_enforced());
+        }
         handler.set_flags(wanted.flags);
         let mut supervisor = self.supervisor.lock().unwrap_or_else(PoisonError::into_inner);
         let stored = supervisor.as_mut().map(|supervisor| {

@@ -16,7 +16,7 @@ use supervisor::supervise;
 use crate::low_space::dirty_share;
 use crate::options::MountRequest;
 use crate::remount::remount;
-use crate::{namespace, worker};
+use crate::{namespace, second_mount, worker};
 
 /// The marker that a GFS2 mount's daemon stores with its supervising process to say that the mount cannot
 /// survive a restart of the daemon.
@@ -84,6 +84,12 @@ fn start(request: &MountRequest) -> Result<(), (u8, String)> {
     if request.remounts {
         return remount(request).map_err(|why| failed(why.to_string()));
     }
+    let warn = |text: &str| eprintln!("mount.gfs2: {}: {text}", request.device.display());
+    let report_wait = |what: &str| warn(&format!("waiting {what}"));
+    let _lock = second_mount::lock_device(&request.device, report_wait);
+    if second_mount::attach(request, warn).map_err(|why| failed(why.to_string()))? {
+        return Ok(());
+    }
     let words = request.daemon_arguments().map_err(start_failure)?;
     let mut command = daemon_command(&request.directory).map_err(start_failure)?;
     command.args(["mount.gfs2", SUPERVISOR, &std::process::id().to_string()]).args(words).current_dir("/");
@@ -91,7 +97,7 @@ fn start(request: &MountRequest) -> Result<(), (u8, String)> {
         Some(socket) => command.env(DRBD_SOCKET_VARIABLE, socket),
         None => command.env_remove(DRBD_SOCKET_VARIABLE),
     };
-    launch(command, |what| eprintln!("mount.gfs2: {}: waiting {what}", request.device.display()))?;
+    launch(command, report_wait)?;
     tune_bdi(&request.device);
     Ok(())
 }

@@ -5,6 +5,7 @@ mod background;
 mod error;
 mod session;
 mod shared;
+mod sync_window;
 
 use std::fs::OpenOptions;
 use std::io;
@@ -168,13 +169,19 @@ fn serve(request: &MountRequest, caller: &str) -> Result<(), WorkerError> {
             excluded?;
         }
     }
-    let device: Box<dyn Device> = match std::env::var_os(DRBD_SOCKET_VARIABLE) {
+    let drbd_socket = std::env::var_os(DRBD_SOCKET_VARIABLE);
+    options.is_device_uncached = drbd_socket.is_some()
+        || shared.is_some()
+        || sync_window::is_needed() && sync_window::allows_direct_io(&device);
+    let device: Box<dyn Device> = match drbd_socket {
         Some(socket) => {
             // An open descriptor would prevent the DRBD device from becoming Secondary.
             drop(device);
             Box::new(NbdDisk::open(Path::new(&socket)).map_err(system("cannot connect to the DRBD daemon"))?)
         }
-        None if shared.is_some() => Box::new(device.shared().map_err(system("cannot open the device"))?),
+        None if options.is_device_uncached => {
+            Box::new(device.shared().map_err(system("cannot open the device"))?)
+        }
         None => Box::new(device),
     };
     let resumed: Option<Server> =
@@ -202,6 +209,7 @@ fn serve(request: &MountRequest, caller: &str) -> Result<(), WorkerError> {
         supervisor.store(NOT_RESTARTABLE, &[], &[]).map_err(supervisor_failed)?;
     }
     drop(exclusive_open);
+    let is_resumed = resumed.is_some();
     let mut resends: Option<(OwnedFd, Vec<(HandoverKey, u64)>)> = None;
     let server: Server = match resumed {
         Some(server) => {
@@ -244,12 +252,17 @@ fn serve(request: &MountRequest, caller: &str) -> Result<(), WorkerError> {
             .names
             .limit(Pruning::start(inodes_max, notifier.clone()).map_err(system("cannot start a thread"))?);
     }
-    let (low_space, deferred_getattrs) =
-        LowSpace::new(notifier.clone(), server.negotiated().flags.contains(InitFlags::WRITEBACK_CACHE));
-    low_space.set_enforces_quotas(request.options.quota.is_enforced());
+    let has_writeback_cache = server.negotiated().flags.contains(InitFlags::WRITEBACK_CACHE);
+    let (low_space, deferred_getattrs) = has_writeback_cache.then(|| LowSpace::new(notifier.clone())).unzip();
+    if let Some(low_space) = &low_space {
+        tracing::warn!(
+            "an earlier release made this mount, which keeps the kernel's writeback cache; unmount it and mount it again"
+        );
+        low_space.set_enforces_quotas(request.options.quota.is_enforced());
+    }
     let signals = Signals::new([SIGTERM, SIGINT]).map_err(system("cannot install signal handlers"))?;
     let no_signals = signals.handle();
-    let handler = Handler::new(mounted, low_space, notifier.clone(), &request)?;
+    let handler = Handler::new(mounted, low_space, is_resumed, notifier.clone(), &request)?;
     let handler = Arc::new(handler);
     let registration = crate::report::serve(&handler, &request, shared);
     notify_helper(READY);
@@ -264,7 +277,9 @@ fn serve(request: &MountRequest, caller: &str) -> Result<(), WorkerError> {
             let is_known = |ino| notifier.is_known(handler.node_id(ino)).unwrap_or(true);
             handler.fs.run_delete_worker(is_known);
         });
-        scope.spawn(move || handler.answer_deferred_getattrs(&deferred_getattrs));
+        if let Some((low_space, calls)) = handler.low_space.as_ref().zip(deferred_getattrs) {
+            scope.spawn(move || handler.answer_deferred_getattrs(low_space, &calls));
+        }
         if let Some((device, inherited)) = resends {
             scope.spawn(move || handler.finish_resends(&device, inherited));
         }
@@ -272,18 +287,22 @@ fn serve(request: &MountRequest, caller: &str) -> Result<(), WorkerError> {
         scope.spawn(move || drop(handler.fs.run_log_writer()));
         let request = &request;
         scope.spawn(move || run_periodic_tasks(handler, request, &is_ended));
+        let (commits_ended, are_commits_ended) = channel();
+        if sync_window::is_needed() {
+            scope.spawn(move || sync_window::commit_often(&handler.fs, &are_commits_ended));
+        }
         if let Some(admin) = &admin {
             scope.spawn(|| admin.serve(|command| controller.execute(handler, command)));
         }
         scope.spawn(|| unmount_on_signal(signals, &device, &controller.supervisor));
         let served = server.run(|call| handler.serve(call)).map_err(system("cannot serve FUSE requests"));
         drop(registration);
-        drop(ended);
+        drop((ended, commits_ended));
         no_signals.close();
         if let Some(admin) = &admin {
             admin.stopper().stop();
         }
-        handler.low_space.shut_down();
+        handler.low_space.iter().for_each(LowSpace::shut_down);
         handler.fs.stop_delete_worker();
         // Closing also ends the background threads, so do it even if serving failed.
         let closed = handler.fs.close();

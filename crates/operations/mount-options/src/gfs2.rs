@@ -21,8 +21,8 @@ pub enum Setting {
     OverIoUring,
     /// `localflocks`: keep flock(2) and fcntl(2) locks local to this node.
     LocalLocks,
-    /// `submounts`: other file systems will be mounted on this one.
-    Submounts,
+    /// `submounts`, `nosubmounts`: whether other file systems may be mounted on this one.
+    Submounts(bool),
     /// `lockproto=`: true for `lock_dlm`, false for `lock_nolock`.
     Shared(bool),
     /// `locktable=`: overrides the superblock's `CLUSTER:NAME`.
@@ -69,10 +69,14 @@ fn seconds(value: &str) -> Result<Duration, &'static str> {
 pub static TABLE: Table<Setting> = Table::new(&[
     Row::implemented("acl", "Enable access control lists (always on)", |_| Ok(None)),
     Row::implemented("barrier", "Flush the disk's cache at each commit (always on)", |_| Ok(None)),
-    Row::implemented("commit=SECONDS", "Longest time between journal commits (default 60)", |value| {
-        let seconds: Option<u64> = value.parse().ok().filter(|seconds| (1..=86_400).contains(seconds));
-        own(Setting::Commit(Duration::from_secs(seconds.ok_or("1 to 86400 seconds")?)))
-    }),
+    Row::implemented(
+        "commit=SECONDS",
+        "Longest time between journal commits (default 30; before Linux 6.18 always a quarter of a second)",
+        |value| {
+            let seconds: Option<u64> = value.parse().ok().filter(|seconds| (1..=86_400).contains(seconds));
+            own(Setting::Commit(Duration::from_secs(seconds.ok_or("1 to 86400 seconds")?)))
+        },
+    ),
     Row::implemented(
         "data=ordered|writeback",
         "Both write data before the metadata that refers to it",
@@ -109,9 +113,14 @@ pub static TABLE: Table<Setting> = Table::new(&[
     ),
     Row::implemented(
         "submounts",
-        "Keep what is mounted below a shared mount when another node takes a lock. The kernel then caches no \
-         names, which is slower. A single-node mount always keeps it",
-        |_| own(Setting::Submounts),
+        "Keep what is mounted below a shared mount when another node takes a lock (the default)",
+        |_| own(Setting::Submounts(true)),
+    ),
+    Row::implemented(
+        "nosubmounts",
+        "Let the kernel cache the names of a shared mount, which is faster. In return, whatever is mounted below \
+         it can be detached without notice when another node changes any directory",
+        |_| own(Setting::Submounts(false)),
     ),
     Row::implemented("localflocks", "Keep flock(2) and fcntl(2) locks local to this node", |_| {
         own(Setting::LocalLocks)

@@ -1,5 +1,6 @@
 //! Runs the kernel's GFS2 and Lockstep's on the same disks, and checks the results with fsck.gfs2.
 
+pub(super) mod calls;
 mod cluster;
 mod flips;
 mod freeze;
@@ -49,6 +50,11 @@ const fn needing(needs: &'static [Need], scenario: Scenario<Stage>) -> Scenario<
     Scenario { needs, ..scenario }
 }
 
+/// Defines a scenario that checks system calls.
+const fn calling(name: &'static str, run: fn(&mut Stage) -> anyhow::Result<()>) -> Scenario<Stage> {
+    needing(&[Need::All(NEEDS), Need::Program("python3"), Need::Program("chattr")], quick(name, run))
+}
+
 const PLAIN: Setup = Setup { mkfs_options: "-J 8", mount_options: "" };
 
 /// A test file system that is made for two `lock_dlm` nodes, but mounted by a single node with `lock_nolock`.
@@ -81,6 +87,19 @@ const SCENARIOS: &[Scenario<Stage>] = &[
         full::filled_with(s, "i=0; while echo $i >$top/full/$i; do i=$((i + 1)); done")
     }),
     scenario("full-of-directories", |s| full::filled_with(s, "cd $top/full; seq 20000 | xargs mkdir; cd /")),
+    calling("unsynced-data-is-counted", |s| calls::on_both(s, "unsynced_data")),
+    calling("mapping-across-a-restart", calls::mapping_across_restart),
+    calling("full-disk-keeps-accepted-writes", |s| calls::on_both(s, "full_disk")),
+    calling("full-quota-keeps-accepted-writes", calls::full_quota),
+    calling("set-id-bits", calls::set_id_bits),
+    calling("append-only-and-immutable", |s| calls::on_both(s, "protected_files")),
+    calling("synchronous-flag", calls::synchronous_flag),
+    calling("times", |s| calls::on_both(s, "change_times access_times open_is_no_access")),
+    calling("trim-ranges", |s| calls::on_both(s, "trim_ranges")),
+    calling("file-handles", calls::file_handles),
+    quick("second-mount", calls::second_mount),
+    scenario("power-cut-after-syncfs-on-an-old-kernel", calls::power_cut_after_syncfs),
+    scenario("kernels-with-separate-lock-managers", cluster::separate_lock_managers),
     quick("grown-alike", grow::grown_alike),
     scenario("journals-added", grow::journals_added),
     scenario("our-limit", |s| quotas::limit_holds(s, Implementation::Ours)),

@@ -79,6 +79,12 @@ const SCENARIOS: &[Scenario<Reusable>] = &[
     together!("locks", true, 2, &[Kind::Locks]),
     Scenario { name: "submounts", quick: true, needs: NEEDS, run: submounts },
     Scenario { name: "synchronous-writes", quick: true, needs: NEEDS, run: synchronous_writes },
+    Scenario {
+        name: "system-calls",
+        quick: true,
+        needs: &[Need::All(NEEDS), Need::Program("python3"), Need::Program("chattr")],
+        run: system_calls,
+    },
     together!("two-nodes", false, 2, ALL),
     breaks!("power-cut-of-one-of-two", false, 2),
     breaks!("hung-server-of-two", false, 2),
@@ -130,7 +136,8 @@ fn formatted_pair(left: &mut Reusable) -> anyhow::Result<Stage> {
 /// The data of a small file lies in its dinode, so only a commit brings it to the disk.
 fn synchronous_writes(left: &mut Reusable) -> anyhow::Result<()> {
     let stage: Stage = formatted_pair(left)?;
-    let cases: [(&str, &str); 4] = [
+    let cases: [(&str, &str); 5] = [
+        ("rw", "touch flagged && chattr +S flagged && echo $text >>flagged"),
         ("rw", "echo $text | dd of=a oflag=dsync"),
         ("rw", "echo $text | dd of=b oflag=sync"),
         ("sync", "echo $text >c"),
@@ -149,11 +156,35 @@ fn synchronous_writes(left: &mut Reusable) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Another node's renames are seen at once, of directories too, and with `-o submounts` they detach no mount.
+/// Runs the checks of the `gfs2` suite's system calls on a shared mount.
+fn system_calls(left: &mut Reusable) -> anyhow::Result<()> {
+    let stage = formatted_pair(left)?;
+    [0, 1].iter().for_each(|node| stage.mount_with(*node, "relatime"));
+    let install = format!("cat >/run/calls.py <<'END'\n{}END", super::gfs2::calls::CHECKS);
+    ["a", "b"].iter().for_each(|server| drop(stage.lab.inside(server, &install)));
+    let run = |server: &str, directory: &str, checks: &str| {
+        let script =
+            format!("cd /clustered && mkdir -p {directory} && python3 /run/calls.py {directory} {checks}");
+        stage.lab.inside(server, &script);
+    };
+    run("a", "data", "unsynced_data change_times access_times trim_ranges");
+    run("a", "bits", "set_id_after_writes set_id_after_fallocate");
+    run("a", "flags", "protected_files");
+    run("a", "handles", "save_handles");
+    run("b", "handles", "open_handles");
+    stage.unmount(1);
+    stage.lab.inside("a", "fallocate --length 220M /clustered/most");
+    run("a", "full", "full_disk");
+    stage.unmount(0);
+    left.stage = Some(stage);
+    Ok(())
+}
+
+/// Another node's renames are seen at once, of directories too, and with default options they detach no mount.
 fn submounts(left: &mut Reusable) -> anyhow::Result<()> {
     let stage: Stage = formatted_pair(left)?;
-    stage.mount_with(0, "submounts");
-    stage.mount(1);
+    stage.mount(0);
+    stage.mount_with(1, "nosubmounts");
     let on = |server: &str, script: &str| stage.lab.inside(server, &format!("cd /clustered && {script}"));
     on("a", "mkdir -p point old/inner && mount -t tmpfs below point");
     on("b", "ls -lR && test -d old/inner && test ! -e new && touch file");

@@ -35,8 +35,10 @@ fn gfs2_goes_with_the_role() {
     let sums = lab.inside("drbd0", WRITE);
     let output = lab.expect_status("drbd0", "drbdadm secondary r0", 11);
     assert!(output.contains("State change failed: (-12) Device is held open by someone"), "{output}");
-    let output = lab.expect_status("drbd0", "mkdir /twice && mount -t gfs2 /dev/drbd0 /twice", 32);
-    assert!(output.contains("in use"), "{output}");
+    lab.inside(
+        "drbd0",
+        "mkdir /twice && mount -t gfs2 /dev/drbd0 /twice && test -e /twice/big && umount /twice",
+    );
 
     lab.inside("drbd0", "umount /clustered && drbdadm secondary r0");
     lab.inside("drbd1", "drbdadm primary r0 && mount /clustered");

@@ -16,6 +16,7 @@ use super::table::GlockTable;
 use crate::error::Error;
 use crate::file_system::FileSystem;
 use crate::inode::io_lock::{IoGuard, WHOLE_FILE};
+use crate::operations::data::ReadExtent;
 use crate::transaction::state::Core;
 
 /// How long a read waits to let a repeated invalidation finish. It must be bounded, because the invalidation
@@ -29,11 +30,11 @@ const PAUSE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl FileSystem {
     /// Reads file data at `offset` for the kernel's page cache, and records that it must be invalidated
-    /// before the glock is released. Returns the number of bytes read.
+    /// before the glock is released.
     ///
     /// # Errors
     /// EISDIR, EIO.
-    pub fn read_for_page_cache(&self, ino: u64, offset: u64, into: &mut [u8]) -> Result<usize, Error> {
+    pub fn read_for_page_cache(&self, ino: u64, offset: u64, into: &mut [u8]) -> Result<ReadExtent, Error> {
         let name: LockName = LockName::inode(ino);
         let is_retrying = |core: &mut Core| {
             core.glocks.as_ref().is_some_and(|glocks| glocks.is_retrying_invalidation(name))

@@ -59,6 +59,15 @@ impl Attributes {
     pub fn file_type(&self) -> Option<FileType> {
         FileType::from_mode(self.mode)
     }
+
+    /// Whether a read at the time `now` changes the access time: by the `relatime` rules, or always if `is_strict`.
+    pub fn is_atime_due(&self, now: Timestamp, is_strict: bool) -> bool {
+        let is_due = is_strict
+            || self.atime <= self.mtime
+            || self.atime <= self.ctime
+            || now.s.saturating_sub(self.atime.s) >= RELATIME_SECONDS;
+        is_due && !self.flags.contains(Flags::NO_ATIME)
+    }
 }
 
 /// The parameters for creating an inode.
@@ -109,14 +118,19 @@ impl Transaction<'_> {
         Ok(Attributes::of(&self.copy_of_dinode(ino)?))
     }
 
-    /// Returns the attributes of the inode that an NFS file handle identifies, or fails with ESTALE.
-    pub fn attributes_by_handle(&mut self, ino: u64, generation: u64) -> Attempt<Attributes> {
-        let is_dinode =
-            self.core.rgrps.containing(ino).is_some() && self.block_state(ino)? == BlockState::Dinode;
-        let attributes =
-            if is_dinode { self.attributes(ino)? } else { return Err(Abort::Refused(Errno::STALE)) };
-        let is_same = generation == attributes.generation && !attributes.flags.contains(Flags::SYSTEM);
-        if is_same { Ok(attributes) } else { Err(Abort::Refused(Errno::STALE)) }
+    /// Resolves the inode number of a file handle, requiring the inode's iopen glock. Fails with ESTALE unless a
+    /// user's inode with a name is at that address.
+    pub fn lookup_by_number(&mut self, ino: u64) -> Attempt<Attributes> {
+        // The bitmap comes first, because the block may hold anything.
+        if self.core.rgrps.containing(ino).is_none() || self.block_state(ino)? != BlockState::Dinode {
+            return Err(Abort::Refused(Errno::STALE));
+        }
+        let attributes = self.attributes(ino)?;
+        if attributes.flags.contains(Flags::SYSTEM) {
+            return Err(Abort::Refused(Errno::STALE));
+        }
+        self.require_iopen(ino)?;
+        Ok(attributes)
     }
 
     /// Returns the target of a symbolic link, or fails with EINVAL for another file type.
@@ -165,13 +179,8 @@ impl Transaction<'_> {
     /// Updates the access time by the `relatime` rules, or always if `is_strict` is set. Returns whether it
     /// was updated.
     pub fn update_atime(&mut self, ino: u64, is_strict: bool) -> Attempt<bool> {
-        let before = self.copy_of_dinode(ino)?;
-        let (last, now) = (before.atime(), self.now());
-        let is_due = is_strict
-            || last <= before.mtime()
-            || last <= before.ctime()
-            || now.s - last.s >= RELATIME_SECONDS;
-        if !is_due || before.flags().contains(Flags::NO_ATIME) || !self.core.is_writable() {
+        let now = self.now();
+        if !self.attributes(ino)?.is_atime_due(now, is_strict) || !self.core.is_writable() {
             return Ok(false);
         }
         self.modify_dinode(ino)?.0.set_atime(now);

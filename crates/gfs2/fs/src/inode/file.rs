@@ -91,8 +91,8 @@ impl Transaction<'_> {
         Ok(segments)
     }
 
-    /// Allocates blocks for `payload` at `offset` and queues the data writes. The immutable and append-only
-    /// flags are checked on open, not here.
+    /// Allocates blocks for `payload` at `offset` and queues the data writes. The caller checks the
+    /// immutable and append-only flags.
     ///
     /// # Errors
     /// ENOSPC, EDQUOT, EFBIG.
@@ -312,6 +312,7 @@ impl Transaction<'_> {
         if !keeps_size {
             dinode.size = U64::new(dinode.size.get().max(end));
         }
+        dinode.set_mtime(now);
         dinode.set_ctime(now);
         Ok(end)
     }

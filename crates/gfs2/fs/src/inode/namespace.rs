@@ -247,7 +247,8 @@ impl Transaction<'_> {
         check_name(from.1)?;
         check_name(to.1)?;
         self.mutable_directory(from.0, false)?;
-        let target = self.mutable_directory(to.0, false)?;
+        let existing = self.find_entry(to.0, to.1)?;
+        let target = self.mutable_directory(to.0, existing.is_none())?;
         let old = self.find_entry(from.0, from.1)?.ok_or(Abort::Refused(Errno::NOENT))?;
         let moved = self.copy_of_dinode(old.inum.addr.get())?;
         check_mutable(&moved)?;
@@ -255,7 +256,6 @@ impl Transaction<'_> {
         if from.0 != to.0 && moved.is_directory() && self.is_descendant(to.0, ino)? {
             return Err(Abort::Refused(Errno::INVAL));
         }
-        let existing = self.find_entry(to.0, to.1)?;
         match (existing, how) {
             (Some(_), RenameMode::NoReplace) => Err(Abort::Refused(Errno::EXIST)),
             (None, RenameMode::Exchange) => Err(Abort::Refused(Errno::NOENT)),

@@ -115,6 +115,7 @@ impl FileSystem {
         let mut core: MutexGuard<'_, Core> = self.core()?;
         core.quotas.set_journal_count(files.nodes.len());
         core.root = superblock.root_dir.addr.get();
+        core.is_device_uncached = options.is_device_uncached;
         if options.read_only {
             core.gate.close(Closure::ReadOnly);
         }

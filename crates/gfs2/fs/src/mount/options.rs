@@ -20,6 +20,9 @@ pub struct Options {
     pub discard: bool,
     /// Size limit of the metadata cache in bytes. Blocks that are not yet written may exceed it.
     pub memory_bytes: u64,
+    /// Writes to the device wait for the disk, so small ones to new blocks are better kept in memory until the commit.
+    /// A shared mount always assumes that.
+    pub is_device_uncached: bool,
 }
 
 impl Default for Options {
@@ -32,6 +35,7 @@ impl Default for Options {
             quota: QuotaMode::Off,
             discard: false,
             memory_bytes: 256 << 20,
+            is_device_uncached: false,
         }
     }
 }

@@ -23,6 +23,15 @@ const FREE_STEPS_MAX: u32 = 64;
 /// itself, in which case the buffer does not get it.
 type Bypass<'a> = dyn FnMut(BorrowedFd<'_>, u64, Range<usize>) -> bool + 'a;
 
+/// The result of a read that may fill the kernel's page cache.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct ReadExtent {
+    /// The number of bytes read.
+    pub len: usize,
+    /// The byte ranges of the file that were read and have no blocks, in ascending order.
+    pub holes: Vec<Range<u64>>,
+}
+
 impl FileSystem {
     /// Sets the chattr(1) flags selected by `mask` to their values in `wanted`.
     ///
@@ -53,7 +62,7 @@ impl FileSystem {
     /// # Errors
     /// EISDIR, EIO.
     pub fn read(&self, ino: u64, offset: u64, into: &mut [u8]) -> Result<usize, Error> {
-        self.read_bypassing(ino, offset, into, &mut |_, _, _| false)
+        self.read_bypassing(ino, offset, into, &mut |_, _, _| false).map(|read| read.len)
     }
 
     /// Like `read`, but first offers each part that lies on the disk to `bypass`.
@@ -66,7 +75,7 @@ impl FileSystem {
         offset: u64,
         into: &mut [u8],
         bypass: &mut Bypass<'_>,
-    ) -> Result<usize, Error> {
+    ) -> Result<ReadExtent, Error> {
         let _guard = self.lock_inode(ino, self.blocks_of(offset, into.len()), LockMode::Shared)?;
         self.read_locked(ino, offset, into, bypass)
     }
@@ -77,9 +86,9 @@ impl FileSystem {
         offset: u64,
         into: &mut [u8],
         bypass: &mut Bypass<'_>,
-    ) -> Result<usize, Error> {
+    ) -> Result<ReadExtent, Error> {
         let mut rest = into;
-        let mut done = 0;
+        let (mut done, mut holes) = (0, Vec::new());
         for segment in self.run(|tx| tx.plan_read(ino, offset, rest.len()))? {
             let len = match &segment {
                 ReadSegment::Bytes(bytes) => bytes.len(),
@@ -94,11 +103,14 @@ impl FileSystem {
                         self.device.read_at(here, offset)?;
                     }
                 }
-                ReadSegment::Zeroes(_) => here.fill(0),
+                ReadSegment::Zeroes(_) => {
+                    here.fill(0);
+                    holes.push(offset + done as u64..offset + (done + len) as u64);
+                }
             }
             (rest, done) = (more, done + len);
         }
-        Ok(done)
+        Ok(ReadExtent { len: done, holes })
     }
 
     /// Writes all of `payload` at `offset`. There are no short writes.
@@ -160,6 +172,18 @@ impl FileSystem {
         let end = self.attributes(ino)?.size;
         report(end);
         self.write_locked(ino, end, payload).map(|()| end)
+    }
+
+    /// The number of bytes that the owner of an inode can still allocate, within the free space and the quotas.
+    ///
+    /// # Errors
+    /// If the file system has withdrawn.
+    pub fn room_for(&self, ino: u64) -> Result<u64, Error> {
+        let allowed = self.run(|tx| {
+            let inode = tx.attributes(ino)?;
+            tx.blocks_within_quota(inode.uid, inode.gid)
+        })?;
+        Ok(self.statfs()?.free.min(allowed) << self.geometry.block.shift())
     }
 
     /// Drops the inode's block reservation. Call it when the file is closed.

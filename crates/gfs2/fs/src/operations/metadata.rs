@@ -3,13 +3,14 @@
 use gfs2_format::xattr::Namespace;
 use rustix::io::Errno;
 
-use crate::error::Error;
+use crate::error::{Abort, Error};
 use crate::file_system::FileSystem;
 use crate::glock::name::{LockMode, LockName};
 use crate::inode::attributes::{AttributeChanges, Attributes, NewInode};
 use crate::inode::directory::listing::DirectoryEntry;
 use crate::inode::namespace::RenameMode;
 use crate::inode::xattr::SetXattrMode;
+use crate::transaction::Transaction;
 
 impl FileSystem {
     /// Returns the inode number of the root directory.
@@ -28,12 +29,38 @@ impl FileSystem {
         self.run(|tx| tx.attributes(ino))
     }
 
-    /// Returns the attributes of the inode that an NFS file handle identifies by number and generation.
+    /// Like `attributes`, for a caller that is about to change the inode. It takes the glock in exclusive mode at once,
+    /// which saves a conversion.
     ///
     /// # Errors
-    /// ESTALE if that inode no longer exists.
-    pub fn attributes_by_handle(&self, ino: u64, generation: u64) -> Result<Attributes, Error> {
-        self.run(|tx| tx.attributes_by_handle(ino, generation))
+    /// If the file system has withdrawn.
+    pub fn attributes_for_change(&self, ino: u64) -> Result<Attributes, Error> {
+        self.run(|tx| {
+            tx.require_glocks(&[(LockName::inode(ino), LockMode::Exclusive)])?;
+            tx.attributes(ino)
+        })
+    }
+
+    /// Resolves the inode number of a file handle, which may be any number. The caller compares the generation.
+    ///
+    /// # Errors
+    /// ESTALE if there is no such inode, or it has lost its last link.
+    pub fn lookup_by_number(&self, ino: u64) -> Result<Attributes, Error> {
+        self.announce_lookup(ino);
+        self.run(|tx| tx.lookup_by_number(ino))
+    }
+
+    /// Resolves `..` in the directory `dir`, which was reached through a file handle.
+    ///
+    /// # Errors
+    /// ESTALE if the directory has been removed; ENOTDIR.
+    pub fn lookup_parent(&self, dir: u64) -> Result<Attributes, Error> {
+        let parent = |tx: &mut Transaction<'_>| match tx.attributes(dir)?.nlink {
+            // The entry of a removed directory may name a block that has been reused.
+            0 => Err(Abort::Refused(Errno::STALE)),
+            _ => tx.lookup(dir, b".."),
+        };
+        self.lookup_by_number(self.run(parent)?.ino)
     }
 
     /// Resolves `name` in the directory `dir` and returns the inode's attributes.

@@ -59,6 +59,21 @@ impl Transaction<'_> {
         Ok(())
     }
 
+    /// The number of blocks that a user and a group can be charged before an enforced limit refuses more.
+    pub fn blocks_within_quota(&mut self, uid: u32, gid: u32) -> Attempt<u64> {
+        let mut blocks = u64::MAX;
+        if self.core.quotas.mode().is_enforced() {
+            for id in [QuotaId::User(uid), QuotaId::Group(gid)] {
+                let shared = self.cached_quota(id)?;
+                let used = shared.value.get().saturating_add(self.quota_change(id)?).max(0) as u64;
+                if shared.limit.get() > 0 {
+                    blocks = blocks.min(shared.limit.get().saturating_sub(used));
+                }
+            }
+        }
+        Ok(blocks)
+    }
+
     /// Adds `blocks` to the ID's record in this node's `quota_change` file, and returns the record's new
     /// value.
     pub(super) fn change_quota(&mut self, id: QuotaId, blocks: i64) -> Attempt<i64> {

@@ -98,6 +98,11 @@ impl ResourceGroups {
         self.all.last().map_or(0, |group| group.index.end())
     }
 
+    /// The number of data blocks in the largest group.
+    pub fn largest(&self) -> u64 {
+        (0..self.len()).map(|number| u64::from(self.index(number).data.get())).max().unwrap_or(0)
+    }
+
     pub fn len(&self) -> usize {
         self.all.len()
     }

@@ -31,12 +31,18 @@ impl FileSystem {
     /// the number of bytes discarded.
     ///
     /// # Errors
-    /// EROFS on a spectator mount; EOPNOTSUPP if the device does not support discard.
+    /// EROFS on a spectator mount; EOPNOTSUPP if the device does not support discard; EINVAL if the range is shorter
+    /// than a block or starts beyond the file system, or if no resource group has `min_bytes`.
     pub fn trim(&self, range: Range<u64>, min_bytes: u64) -> Result<u64, Error> {
         if self.core()?.log().is_none() {
             return Err(Error::Refused(Errno::ROFS));
         }
         let shift = self.geometry.block.shift();
+        let (end, largest_group) = self.run(|tx| Ok((tx.core.rgrps.end(), tx.core.rgrps.largest())))?;
+        let is_empty = range.end.saturating_sub(range.start) >> shift == 0;
+        if is_empty || range.start >> shift > end || min_bytes >> shift > largest_group {
+            return Err(Error::Refused(Errno::INVAL));
+        }
         let blocks_max = u32::try_from(min_bytes.max(TRIM_BYTES_MAX) >> shift).unwrap_or(u32::MAX);
         let (mut trimmed, groups) = (0, self.core()?.rgrps.len());
         for group in 0..groups {

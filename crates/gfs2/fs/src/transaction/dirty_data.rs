@@ -1,7 +1,7 @@
-//! File data that a shared mount keeps in memory, under the file's exclusive glock, until the next commit.
+//! File data that a mount keeps in memory, under the file's exclusive glock, until the next commit.
 //!
-//! A shared disk has no page cache, so each small write would otherwise wait for it. Only newly allocated blocks become
-//! dirty, and no node could find those after a power cut anyway.
+//! A shared disk or a DRBD export has no page cache, so each small write would otherwise wait for it. Only newly
+//! allocated blocks become dirty, and no node could find those after a power cut anyway.
 //!
 //! *Invariant:* all reads and writes of a dirty block go to memory until its latest change is committed. Neither a
 //! commit nor a replay of the redo log can therefore overwrite newer data. A block that is freed stays dirty too.

@@ -59,6 +59,8 @@ pub(crate) struct Core {
     pub root: u64,
     /// A redo log is being replayed. A commit of only part of a transaction would make its other records look obsolete.
     pub is_replaying: bool,
+    /// The device has no page cache, even if the mount is not shared.
+    pub is_device_uncached: bool,
     budget: Budget,
     pub(super) cache: BufferCache,
     pub(super) dirty_data: DirtyData,
@@ -90,6 +92,7 @@ impl Core {
             glocks: None,
             root: 0,
             is_replaying: false,
+            is_device_uncached: false,
             attempts: 0,
         }
     }

@@ -144,6 +144,43 @@ fn cached_writes_reach_a_file_made_immutable() {
     );
 }
 
+#[test]
+fn a_read_reports_its_holes() {
+    let fs = FileSystem::open(Box::new(Disk::image("nolock-fresh")), &Options::default()).unwrap();
+    let new = NewInode { mode: 0o100_600, umask: 0, uid: 0, gid: 0, device: (0, 0), target: b"" };
+    let ino = fs.create(fs.root().unwrap(), b"file", &new).unwrap().ino;
+    fs.write(ino, 8192, b"data").unwrap();
+    fs.resize(ino, 20_000).unwrap();
+    let read = fs.read_for_page_cache(ino, 4096, &mut [0; 1 << 16]).unwrap();
+    assert_eq!((read.len, read.holes), (20_000 - 4096, vec![4096..8192, 12_288..20_000]));
+}
+
+/// A file handle comes from a user or an NFS client, and may name any block.
+#[test]
+fn only_the_number_of_a_linked_inode_resolves() {
+    let fs = FileSystem::open(Box::new(Disk::image("nolock-fresh")), &Options::default()).unwrap();
+    let root = fs.root().unwrap();
+    let new = NewInode { mode: 0o040_700, umask: 0, uid: 0, gid: 0, device: (0, 0), target: b"" };
+    let [kept, removed] = [&b"kept"[..], b"removed"].map(|name| fs.create(root, name, &new).unwrap().ino);
+    fs.unlink(root, b"removed", true).unwrap();
+    let resolves = |ino: &u64| match fs.lookup_by_number(*ino) {
+        Err(Error::Refused(Errno::STALE)) => false,
+        found => found.unwrap().ino == *ino,
+    };
+    let found = (0..kept.max(removed) + 10).chain([u64::MAX]).filter(resolves).collect::<Vec<_>>();
+    assert_eq!(found, [root.min(kept), root.max(kept)]);
+    assert_eq!([kept, root].map(|dir| fs.lookup_parent(dir).unwrap().ino), [root; 2]);
+    assert!(matches!(fs.lookup_parent(removed), Err(Error::Refused(Errno::STALE))));
+}
+
+#[test]
+fn trimming_refuses_impossible_ranges() {
+    let fs = FileSystem::open(Box::new(Disk::image("nolock-fresh")), &Options::default()).unwrap();
+    for (range, min_bytes) in [(0..0, 0), (0..100, 0), (1 << 40..u64::MAX, 0), (0..u64::MAX, 1 << 40)] {
+        assert!(matches!(fs.trim(range, min_bytes), Err(Error::Refused(Errno::INVAL))));
+    }
+}
+
 /// Access times follow the `relatime` rules.
 #[test]
 fn access_times_follow_relatime() {
@@ -172,6 +209,7 @@ fn a_quota_limit_spares_privileged_callers() {
     let new = NewInode { mode: 0o100_600, umask: 0, uid: OWNER, gid: 0, device: (0, 0), target: b"" };
     let ino = fs.create(fs.root().unwrap(), b"file", &new).unwrap().ino;
     fs.set_quota_limits(QuotaId::User(OWNER), 10, 0).unwrap();
+    assert_eq!(fs.room_for(ino).unwrap(), 9 * 4096);
     let more = vec![1; 20 * 4096];
     let refused = fs.write(ino, 0, &more);
     assert!(matches!(refused, Err(Error::Refused(Errno::DQUOT))), "{refused:?}");
@@ -226,13 +264,22 @@ fn switching_to_read_only_leaves_a_clean_journal() {
 /// completed, even those not yet committed to the journal.
 #[test]
 fn restarted_daemons_redo_uncommitted_operations() {
+    restart_daemons(&Options::default());
+}
+
+#[test]
+fn restarted_daemons_redo_buffered_writes() {
+    restart_daemons(&Options { is_device_uncached: true, ..Options::default() });
+}
+
+fn restart_daemons(options: &Options) {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), unpack("nolock-fresh.img")).unwrap();
     let redo = RedoLog::new().unwrap();
     let memory = redo.as_fd().try_clone_to_owned().unwrap();
     let open = |redo| {
         let device = Box::new(FileDevice::open(file.path(), true).unwrap());
-        FileSystem::open_with_redo(device, &Options::default(), Some(redo)).unwrap()
+        FileSystem::open_with_redo(device, options, Some(redo)).unwrap()
     };
     let restart = || open(RedoLog::inherit(memory.try_clone().unwrap()).unwrap());
     let (mut fs, _) = open(redo);

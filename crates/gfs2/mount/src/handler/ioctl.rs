@@ -5,14 +5,16 @@ use fuse::abi::{
 };
 use fuse::{Answer, Errno};
 use gfs2_fs::{FileType, Flags};
+use rustix::thread::CapabilitySet;
 
 use super::{Handler, Outcome, errno_of};
 use crate::attributes::{chattr_flags, flags_of_chattr, flags_of_fsxattr, fsxattr};
+use crate::caller::Caller;
 
 impl Handler {
-    /// Handles the FITRIM ioctl of fstrim(8), which only root may use.
-    pub(super) fn trim(&self, user: u32, bytes: &[u8]) -> Outcome {
-        if user != 0 {
+    /// Handles the FITRIM ioctl of fstrim(8).
+    pub(super) fn trim(&self, caller: Caller, bytes: &[u8]) -> Outcome {
+        if !caller.has(CapabilitySet::SYS_ADMIN) {
             return Err(Errno::PERM);
         }
         let args = TrimRange::from_bytes(bytes).ok_or(Errno::INVAL)?;
@@ -26,7 +28,11 @@ impl Handler {
         let is_directory = inode.file_type() == Some(FileType::Directory);
         let set = |flags: Option<(Flags, Flags)>| {
             let (wanted, mask) = flags.ok_or(Errno::OPNOTSUPP)?;
+            if wanted.contains(Flags::IMMUTABLE) || wanted.contains(Flags::APPEND_ONLY) {
+                self.write_back_before_protection(ino)?;
+            }
             self.fs.set_flags(ino, wanted, mask).map_err(errno_of)?;
+            self.invalidate_attributes(ino);
             Ok(Answer::Ioctl(0, Vec::new()))
         };
         match args.cmd {

@@ -19,7 +19,13 @@ const RENAME_EXCHANGE: u32 = 2;
 
 impl Handler {
     pub(super) fn lookup(&self, dir: u64, name: &OsStr) -> Outcome {
-        match self.fs.lookup(dir, name.as_bytes()) {
+        // The kernel looks these two names up only to resolve a file handle. For `.`, `dir` may be any number.
+        let found = match name.as_bytes() {
+            b"." => self.fs.lookup_by_number(dir),
+            b".." => self.fs.lookup_parent(dir),
+            name => self.fs.lookup(dir, name),
+        };
+        match found {
             Ok(inode) => Ok(Answer::Entry(self.counted_entry(&inode))),
             // The kernel may cache the negative entry.
             Err(Error::Refused(Errno::NOENT)) if self.caches_dentries => {
@@ -64,6 +70,7 @@ impl Handler {
             }
             made => made?,
         };
+        self.mappings.created(inode.ino);
         self.open_created(&inode, args.flags)
     }
 
@@ -71,7 +78,7 @@ impl Handler {
         self.fs.inc_lookup_count(inode.ino);
         // Opening may wait for other nodes, which makes the attributes uncacheable, so build the entry
         // afterwards.
-        let open = self.open_reply(inode.ino, flags)?;
+        let open = self.open_reply(inode, flags)?;
         Ok(Answer::Created(CreateOut { entry: self.entry(inode), open }))
     }
 
@@ -97,6 +104,9 @@ impl Handler {
     }
 
     pub(super) fn list(&self, dir: u64, read: &ReadIn, with_attributes: bool) -> Outcome {
+        if read.offset == 0 {
+            self.update_atime(dir, true, read.flags);
+        }
         let mut out = Directory::new(read.size);
         let mut from = read.offset;
         loop {

@@ -34,10 +34,7 @@ pub(super) fn mount(
     let attach = || mount.attach_labelled(&request.directory, &request.labels);
     let device =
         namespace::run_in(caller, attach).and_then(|attached| attached).map_err(system("cannot mount"))?;
-    // With quotas, EDQUOT must reach the write(2) that causes it. With io_uring, requests deferred by
-    // `LowSpace` could occupy the queue that the writeback needs.
-    let has_writeback_cache = !request.options.quota.is_enforced() && !request.over_io_uring && !is_shared;
-    let mut options = init_options(has_writeback_cache);
+    let mut options = init_options();
     if is_shared && !request.has_local_locks {
         options.flags = options.flags.or(InitFlags::FLOCK_LOCKS).or(InitFlags::POSIX_LOCKS);
     }
@@ -56,9 +53,9 @@ pub(super) fn mount(
     started.inspect_err(|_| drop(detach()))
 }
 
-/// The FUSE features to request. The writeback cache is safe only if no other node writes to the file system.
-fn init_options(has_writeback_cache: bool) -> InitOptions {
-    let write_back = if has_writeback_cache { InitFlags::WRITEBACK_CACHE } else { InitFlags::default() };
+/// The FUSE features to request. The writeback cache is not among them: with it, write(2) would succeed before the
+/// daemon has found space for the data or checked the file's flags.
+fn init_options() -> InitOptions {
     let flags = [
         InitFlags::CACHE_SYMLINKS,
         InitFlags::ASYNC_READ,
@@ -70,10 +67,10 @@ fn init_options(has_writeback_cache: bool) -> InitOptions {
         InitFlags::POSIX_ACL,
         InitFlags::DONT_MASK,
         InitFlags::SETXATTR_EXT,
-        write_back,
+        InitFlags::EXPORT_SUPPORT,
         InitFlags::HAS_IOCTL_DIR,
         InitFlags::HAS_RESEND,
-        // Files that `LowSpace` opens with direct I/O must remain mappable.
+        // Files that are opened with direct I/O must remain mappable.
         InitFlags::DIRECT_IO_ALLOW_MMAP,
     ];
     InitOptions {

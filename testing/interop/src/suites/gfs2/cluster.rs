@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use tree::churn::check_survival;
 
 use super::power;
@@ -59,9 +59,10 @@ fn script(text: &str) -> String {
     format!("cluster={cluster} table={table}\n{CONTROL}\n{text}")
 }
 
-/// Boots two test machines that use the kernel's GFS2 and DLM, and mounts a new file system from one shared
-/// disk on both.
-pub fn start(stage: &mut Stage) -> anyhow::Result<[Node; 2]> {
+const MOUNT: &str = "mkdir -p /run/top; mount -i -t gfs2 /dev/ubda /run/top";
+
+/// Boots two kernel nodes on one disk with a new `lock_dlm` file system.
+fn boot(stage: &mut Stage) -> anyhow::Result<[Node; 2]> {
     // The single kernel node occupies one of the two network addresses.
     stage.cut_power(Implementation::Kernel)?;
     let [cluster, table] = TABLE;
@@ -71,12 +72,17 @@ pub fn start(stage: &mut Stage) -> anyhow::Result<[Node; 2]> {
         fs::create_dir_all(&directory)?;
         Node::boot(stage.segment(), seat, &directory, &stage.disk())
     };
-    let [mut first, mut second] = [boot(Host::First)?, boot(Host::Second)?];
-    let mount = "mkdir -p /run/top; mount -i -t gfs2 /dev/ubda /run/top";
-    first.run(&script(&format!("set -e; prepare 1; join 1 & {mount}; wait"))).context("the first mount")?;
+    Ok([boot(Host::First)?, boot(Host::Second)?])
+}
+
+/// Boots two test machines that use the kernel's GFS2 and DLM, and mounts a new file system from one shared
+/// disk on both.
+pub fn start(stage: &mut Stage) -> anyhow::Result<[Node; 2]> {
+    let [mut first, mut second] = boot(stage)?;
+    first.run(&script(&format!("set -e; prepare 1; join 1 & {MOUNT}; wait"))).context("the first mount")?;
     second.run(&script("set -e; prepare 2"))?;
     std::thread::scope(|scope| {
-        let joins = scope.spawn(|| second.run(&script(&format!("join 1 2 & {mount}; wait"))));
+        let joins = scope.spawn(|| second.run(&script(&format!("join 1 2 & {MOUNT}; wait"))));
         first.run(&script("stop; start 1 2"))?;
         joins.join().expect("the thread does not panic").context("the second mount")
     })?;
@@ -107,4 +113,22 @@ pub fn both_lose_power(stage: &mut Stage) -> anyhow::Result<()> {
     let found = power::replayed(stage, Implementation::Kernel)?;
     check_survival(&found.below("21"), 21, stable[0])?;
     check_survival(&found.below("22"), 22, stable[1])
+}
+
+/// The kernel's GFS2 does not notice a node whose lock manager is in another cluster of the same name. Both mount, and
+/// one overwrites what the other has synced.
+pub fn separate_lock_managers(stage: &mut Stage) -> anyhow::Result<()> {
+    let mut nodes = boot(stage)?;
+    for (number, node) in (1..).zip(&mut nodes) {
+        node.run(&script(&format!("set -e; prepare {number}; join {number} & {MOUNT}; wait; ls /run/top")))?;
+    }
+    for (number, node) in (1..).zip(&mut nodes) {
+        node.run(&format!(
+            "set -e; echo text >/run/top/{number}; sync /run/top/{number}; mount -i -o remount,ro /run/top"
+        ))?;
+    }
+    drop(nodes);
+    let names = stage.mounted(Implementation::Kernel, "ro,lockproto=lock_nolock", "ls $top")?;
+    ensure!(names == "2\n", "the kernel has kept these files:\n{names}");
+    Ok(())
 }

@@ -8,7 +8,7 @@ takes_mib() { echo $(($(stat -c %b "$image") / 2048)); }
 gives_back() { for try in $(seq 50); do sync -f "$mounted"; test $(takes_mib) -lt 50 && return; sleep 0.1; done; return 1; }
 for option in discard nodiscard; do
     "$1" mount.gfs2 "$2" "$3" -o $option
-    head -c 60M /dev/urandom > "$3/much"
+    dd if=/dev/urandom of="$3/much" bs=1M count=60 iflag=fullblock
     echo kept > "$3/little"
     sync -f "$3"
     test $(takes_mib) -ge 60

@@ -1,5 +1,5 @@
 # $1: lockstep, $2: a device that stays as it is, $3: a directory. The disk fills up: every program that writes too much gets ENOSPC,
-# even one that opened its file while there was enough space for the writeback cache.
+# however much space there was when it opened its file.
 image=$(dirname "$3")/larger
 truncate -s 600M "$image"
 device=$(losetup --find --show "$image")
@@ -10,7 +10,7 @@ head -c 4M /dev/urandom > "$3/before"
 sum=$(sha256sum < "$3/before")
 for round in early late; do
     # The second writer starts when space is already low.
-    [ $round = early ] || head -c 450M /dev/zero > "$3/much"
+    [ $round = early ] || fallocate --length 450M "$3/much"
     ! timeout 60 dd if=/dev/zero of="$3/$round" bs=256K 2> "$image.said"
     grep "No space left on device" "$image.said"
     size=$(stat -c %s "$3/$round")

@@ -9,7 +9,7 @@ echo Y > $allowed
 "$1" mount.gfs2 "$2" "$3" -o io_uring
 for worker in $(seq 20); do
     (
-        mkdir "$3/$worker"; head -c 3000000 /dev/urandom > "$3/$worker/large"
+        mkdir "$3/$worker"; dd if=/dev/urandom of="$3/$worker/large" bs=1000000 count=3 iflag=fullblock
         for file in $(seq 50); do echo $file > "$3/$worker/$file"; done
         sync "$3/$worker/large"; cmp "$3/$worker/large" "$3/$worker/large"; rm "$3/$worker/50"
     ) &

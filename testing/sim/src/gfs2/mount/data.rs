@@ -54,7 +54,7 @@ impl Session {
     fn request_page(&self, fs: &FileSystem, file: &Inode, first: u32) -> Result<Vec<u8>, Error> {
         let (since, mut page): (Version, Vec<u8>) =
             (self.kernel.version(), cells::fill(u32::MAX, PAGE_CELLS));
-        let length: usize = fs.read_for_page_cache(file.ino, cells::offset_of(first), &mut page)?;
+        let length: usize = fs.read_for_page_cache(file.ino, cells::offset_of(first), &mut page)?.len;
         page.truncate(length);
         threads::sleep(Duration::ZERO);
         self.kernel.cache_page(file, first.into(), &page, since);
@@ -62,6 +62,8 @@ impl Session {
     }
 
     fn request_write(&self, file: &Inode, offset: Option<u64>, bytes: &[u8]) -> Result<u64, Error> {
+        // The handler checks the file's flags first, and holds no glock between that and the write.
+        self.request(|request| request.server.fs.attributes_for_change(file.ino))?;
         self.request(|Request { server, id, .. }| {
             server.fs.write_once((*id, &*server.handover), file.ino, offset, bytes)
         })

@@ -1,0 +1,174 @@
+//! Has the kernel write back mapped pages before the requests whose outcome depends on them.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use fuse::abi::{FATTR_MTIME, FATTR_SIZE, GETATTR_FH, WRITE_CACHE};
+use fuse::{Errno, Operation, Request};
+use gfs2_fs::ReadExtent;
+
+use super::{Handler, errno_of, is_non_idempotent};
+use crate::caller::Caller;
+use crate::kernel_cache::notify_within;
+use crate::mappings::{WHOLE_FILE, WriteBack};
+
+/// How long a request waits for a writeback. That may never end: a recovery or a freeze can block it, and with io_uring
+/// the waiting requests can occupy its queue.
+const WRITE_BACK_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long chattr(1) waits for a writeback, after which it fails.
+const PROTECTION_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// How long the reply to a refused write waits for the removal of its pages. The writer may have the last one locked.
+const DISCARD_TIMEOUT: Duration = Duration::from_millis(50);
+
+/// The space that is kept for the indirect blocks of mapped pages: these bytes, and this fraction of the pages.
+const INDIRECT_BYTES: u64 = 1 << 20;
+const INDIRECT_DIVISOR: u64 = 32;
+
+fn page_bytes() -> u64 {
+    rustix::param::page_size() as u64
+}
+
+/// Extends a byte range to whole pages.
+fn pages_of(bytes: &Range<u64>) -> Range<u64> {
+    bytes.start - bytes.start % page_bytes()..bytes.end.next_multiple_of(page_bytes()).min(WHOLE_FILE.end)
+}
+
+impl Handler {
+    /// Writes back the mapped pages that a request must not overlook. Call it without holding glocks.
+    pub(super) fn write_back_for(&self, request: &Request<'_>) {
+        let ino = self.ino(request.node);
+        match request.operation {
+            // A later writeback would replace the time. During a truncation the kernel writes nothing back.
+            Operation::Setattr(args) if args.valid & (FATTR_MTIME | FATTR_SIZE) == FATTR_MTIME => {
+                self.write_back_file(ino, WRITE_BACK_TIMEOUT);
+            }
+            _ if self.mappings.hole_bytes() == 0 => {}
+            // The kernel passes the reply on to stat(2), but does not keep it after an invalidation. It must
+            // therefore have no news for a permission check, nor be meant for an open file's size.
+            Operation::Getattr(args) if args.getattr_flags & GETATTR_FH == 0 => {
+                if let Some(holes) = self.mappings.listed_holes(ino)
+                    && self.fs.attributes(ino).is_ok_and(|inode| self.mappings.has_reported(&inode))
+                {
+                    self.write_back(vec![holes]);
+                }
+            }
+            Operation::Statfs => _ = self.write_back(self.mappings.all_listed_holes(ino, &(0..0))),
+            Operation::Write(write, _) if write.write_flags & WRITE_CACHE == 0 => {
+                let bytes = write.offset..write.offset.saturating_add(write.size.into());
+                self.make_room(ino, write.size.into(), &pages_of(&bytes));
+            }
+            Operation::Fallocate(args) => self.make_room(ino, args.length, &(0..0)),
+            ref other if is_non_idempotent(other) => self.make_room(ino, 0, &(0..0)),
+            _ => {}
+        }
+    }
+
+    /// Writes back what may be stored in a file's holes. Returns false if that has not finished.
+    pub(super) fn write_back_holes(&self, ino: u64) -> bool {
+        self.write_back(Vec::from_iter(self.mappings.possible_holes(ino)))
+    }
+
+    /// Writes back a file's dirty pages before a flag makes the daemon refuse them.
+    pub(super) fn write_back_before_protection(&self, ino: u64) -> Result<(), Errno> {
+        self.write_back_file(ino, PROTECTION_TIMEOUT).then_some(()).ok_or(Errno::BUSY)
+    }
+
+    /// Removes the bytes of a refused write from the page cache, where readers would still find them.
+    pub(super) fn discard_pages(&self, ino: u64, offset: u64, len: u32) {
+        let (notifier, node) = (self.notifier.clone(), self.node_id(ino));
+        notify_within(DISCARD_TIMEOUT, move || notifier.invalidate_inode(node, offset as i64, len.into()));
+    }
+
+    /// Records the holes that a READ at `offset` puts into the page cache.
+    ///
+    /// The kernel's GFS2 allocates at the first store to a page, and raises SIGBUS if it cannot. FUSE reports only
+    /// the page's read. If space is short, a process that could store to the page therefore gets its blocks now.
+    pub(super) fn admit_pages(
+        &self,
+        ino: u64,
+        offset: u64,
+        read: &ReadExtent,
+        caller: Caller,
+    ) -> Result<(), Errno> {
+        let end = offset + read.len as u64;
+        // The last page becomes partly a hole if the file grows.
+        let tail = end.next_multiple_of(self.block_bytes.into())..end.next_multiple_of(page_bytes());
+        let holes = read.holes.iter().chain(Some(&tail).filter(|tail| !tail.is_empty())).map(pages_of);
+        if read.holes.is_empty() && tail.is_empty() {
+            return Ok(());
+        }
+        let pages = pages_of(&(offset..end));
+        let is_short = || self.is_short_of_room(ino, pages.end - pages.start);
+        if !read.holes.is_empty()
+            && self.mappings.is_mappable(ino)
+            && is_short()
+            && notify_within(WRITE_BACK_TIMEOUT, move || caller.maps_for_writing(ino)) == Some(true)
+        {
+            if pages.end - pages.start > page_bytes() {
+                // After a failed read-ahead, the kernel reads only the page that it needs.
+                return Err(Errno::NOSPC);
+            }
+            self.write_back(self.mappings.all_listed_holes(ino, &pages));
+            if is_short() {
+                return caller
+                    .with_quota_privilege(|| self.fs.allocate(ino, offset..end, true).map_err(errno_of));
+            }
+        }
+        self.mappings.add_holes(ino, holes);
+        Ok(())
+    }
+
+    /// Records a punched hole, of which the kernel keeps the first and the last page if they are partly covered.
+    pub(super) fn note_punched(&self, ino: u64, range: &Range<u64>) {
+        let ends = [range.start, range.end].into_iter().filter(|at| !at.is_multiple_of(page_bytes()));
+        if u64::from(self.block_bytes) < page_bytes() {
+            self.mappings.add_holes(ino, ends.map(|at| pages_of(&(at..at))));
+        }
+    }
+
+    /// Lets stores to mapped pages have their blocks before an allocation of `bytes` could take the last ones. The
+    /// request has the pages `busy` locked.
+    fn make_room(&self, ino: u64, bytes: u64, busy: &Range<u64>) {
+        if self.is_short_of_room(ino, bytes) {
+            self.write_back(self.mappings.all_listed_holes(ino, busy));
+        }
+    }
+
+    fn is_short_of_room(&self, ino: u64, bytes: u64) -> bool {
+        let needed = self.mappings.hole_bytes().saturating_add(bytes);
+        let needed = needed.saturating_add(needed / INDIRECT_DIVISOR + INDIRECT_BYTES);
+        !self.fs.is_frozen() && self.fs.room_for(ino).is_ok_and(|room| room < needed)
+    }
+
+    fn write_back_file(&self, ino: u64, timeout: Duration) -> bool {
+        let (notifier, node) = (self.notifier.clone(), self.node_id(ino));
+        !self.mappings.is_mappable(ino)
+            || notify_within(timeout, move || notifier.invalidate_inode(node, 0, 0).is_ok()) == Some(true)
+    }
+
+    /// Returns whether all pages have been written back.
+    fn write_back(&self, files: Vec<WriteBack>) -> bool {
+        if files.is_empty() {
+            return true;
+        }
+        let (notifier, mappings) = (self.notifier.clone(), Arc::clone(&self.mappings));
+        let invalidate = move || {
+            for file in files {
+                for range in &file.ranges {
+                    // Only the root's node ID differs from its inode number.
+                    notifier.invalidate_inode(
+                        file.ino,
+                        range.start as i64,
+                        (range.end - range.start) as i64,
+                    )?;
+                }
+                mappings.written_back(file);
+            }
+            Ok::<(), std::io::Error>(())
+        };
+        !self.fs.is_frozen() && matches!(notify_within(WRITE_BACK_TIMEOUT, invalidate), Some(Ok(())))
+    }
+}

@@ -1,0 +1,191 @@
+//! Requests that change a file's content or attributes: WRITE, FALLOCATE and SETATTR.
+//!
+//! The kernel knows nothing of the flags of chattr(1) and leaves set-ID bits to the daemon, so each of these requests
+//! enforces both.
+
+use std::sync::Arc;
+
+use fuse::abi::{
+    FATTR_KILL_SUIDGID, FATTR_SIZE, FallocateIn, SetattrIn, WRITE_CACHE, WRITE_KILL_SUIDGID, WriteIn,
+};
+use fuse::{Answer, Call, Errno, MountFlags, Operation, Request};
+use gfs2_fs::{Attributes, Error, Flags, HandoverKey, HandoverStore, for_request};
+use rustix::thread::CapabilitySet;
+
+use super::{Handler, Outcome, errno_of, now};
+use crate::caller::Caller;
+use crate::handover_table::HandoverTable;
+use crate::kernel_cache::spawn_notification;
+use crate::{attributes, privileges};
+
+/// The `FALLOC_FL_KEEP_SIZE` mode bit of fallocate(2): the file size does not change.
+const FALLOC_KEEP_SIZE: u32 = 1;
+const FALLOC_PUNCH_HOLE: u32 = 2;
+
+const REFUSED: Error = Error::Refused(Errno::PERM);
+
+/// Whether the inode is immutable or append-only.
+pub(super) fn is_protected(inode: &Attributes) -> bool {
+    inode.flags.contains(Flags::IMMUTABLE) || inode.flags.contains(Flags::APPEND_ONLY)
+}
+
+fn is_writeback(write: &WriteIn) -> bool {
+    write.write_flags & WRITE_CACHE != 0
+}
+
+fn is_append(write: &WriteIn) -> bool {
+    write.flags & libc::O_APPEND as u32 != 0
+}
+
+impl Handler {
+    /// Executes a WRITE on a single-node mount.
+    pub(super) fn write(&self, request: &Request<'_>, write: &WriteIn, bytes: &[u8]) -> Outcome {
+        let ino = self.ino(request.node);
+        let inode = self.fs.attributes(ino).map_err(errno_of)?;
+        let done =
+            self.admit_write(request, &inode, write).and_then(|()| self.fs.write(ino, write.offset, bytes));
+        if let Some(low_space) = &self.low_space {
+            low_space.written(&self.fs, request.node, ino, write, &done);
+        }
+        // A mapped page that found no space is kept: its next writeback may succeed.
+        if done.is_err() && write.offset < inode.size && (!is_writeback(write) || is_protected(&inode)) {
+            self.discard_pages(ino, write.offset, write.size);
+        }
+        done.and_then(|()| self.sync_write(&inode, write))
+            .map(|()| Answer::Written(write.size))
+            .map_err(errno_of)
+    }
+
+    /// Answers a WRITE request on a shared mount.
+    pub(super) fn write_shared(&self, call: Call, handover: &Arc<HandoverTable>) {
+        let request = call.request();
+        let Operation::Write(write, bytes) = request.operation else { return };
+        let (node, ino, number) = (request.node, self.ino(request.node), request.unique.number());
+        let written = Caller::of(&request)
+            .with_quota_privilege(|| self.write_once(&request, write, bytes, handover).map_err(errno_of));
+        let size = write.size;
+        if written == Err(Errno::PERM) && is_writeback(write) {
+            self.discard_pages(ino, write.offset, size);
+        }
+        match written {
+            Ok(offset) if !is_writeback(write) && self.fs.has_cached_pages(ino) => {
+                // The kernel invalidated this range before the write, but a reader may have cached it again.
+                // Invalidate in another thread, because that waits for reads which this thread may have to
+                // answer.
+                let (notifier, handover) = (self.notifier.clone(), Arc::clone(handover));
+                spawn_notification(move || {
+                    let _ = notifier.invalidate_inode(node, offset as i64, size.into());
+                    call.answer(Ok(Answer::Written(size)));
+                    handover.remove(HandoverKey::Written(number));
+                });
+            }
+            written => {
+                call.answer(written.map(|_| Answer::Written(size)));
+                handover.remove(HandoverKey::Written(number));
+            }
+        }
+    }
+
+    /// Executes a WRITE, or completes it if a previous worker began it. Returns its offset.
+    fn write_once(
+        &self,
+        request: &Request<'_>,
+        write: &WriteIn,
+        bytes: &[u8],
+        handover: &HandoverTable,
+    ) -> Result<u64, Error> {
+        let (ino, number) = (self.ino(request.node), request.unique.number());
+        // This precedes the guard, which would keep the exclusive glock while the write waits for a thaw.
+        let inode = self.fs.attributes_for_change(ino)?;
+        if !handover.has_write(number) {
+            self.admit_write(request, &inode, write)?;
+        }
+        let guard = self.fs.begin_reply();
+        // An append ignores the kernel's offset: another node may have extended the file since.
+        let offset = (!is_append(write)).then_some(write.offset);
+        let offset = for_request(number, || self.fs.write_once((number, handover), ino, offset, bytes))?;
+        drop(guard);
+        self.sync_write(&inode, write).map(|()| offset)
+    }
+
+    /// Refuses a write that the file's flags forbid, or else removes the file's privileges.
+    fn admit_write(&self, request: &Request<'_>, inode: &Attributes, write: &WriteIn) -> Result<(), Error> {
+        if is_writeback(write) {
+            // The writeback cache sends whole pages of appends, and writes from before the flag was set.
+            return if is_protected(inode) && self.low_space.is_none() { Err(REFUSED) } else { Ok(()) };
+        }
+        // `O_APPEND` alone proves nothing, because of `RWF_NOAPPEND`. A shared mount chooses the offset itself, and
+        // a resent append may have been executed.
+        let only_extends =
+            write.offset >= inode.size || is_append(write) && (self.is_shared || request.unique.is_resent());
+        if inode.flags.contains(Flags::IMMUTABLE) || is_protected(inode) && !only_extends {
+            return Err(REFUSED);
+        }
+        self.drop_privileges(inode, Caller::of(request), || write.write_flags & WRITE_KILL_SUIDGID == 0)
+    }
+
+    fn drop_privileges(
+        &self,
+        inode: &Attributes,
+        caller: Caller,
+        keeps_set_id: impl FnOnce() -> bool,
+    ) -> Result<(), Error> {
+        if privileges::drop_before_change(&self.fs, inode, caller, keeps_set_id)? {
+            self.invalidate_attributes(inode.ino);
+        }
+        Ok(())
+    }
+
+    /// The kernel sends no FSYNC after a synchronous write that bypasses its page cache. It marks the write with
+    /// `O_DSYNC`, also for `O_SYNC`, `RWF_DSYNC` and `-o sync`.
+    fn sync_write(&self, inode: &Attributes, write: &WriteIn) -> Result<(), Error> {
+        let is_synchronous = write.flags & libc::O_DSYNC as u32 != 0 || inode.flags.contains(Flags::SYNC);
+        if is_synchronous && !is_writeback(write) { self.fs.sync() } else { Ok(()) }
+    }
+
+    /// Commits a change other than a write if `chattr +S` or `-o sync` demands it. The kernel sends no FSYNC.
+    fn sync_change(&self, inode: &Attributes) -> Result<(), Error> {
+        let is_synchronous =
+            inode.flags.contains(Flags::SYNC) || self.flags().contains(MountFlags::SYNCHRONOUS);
+        if is_synchronous { self.fs.sync() } else { Ok(()) }
+    }
+
+    pub(super) fn allocate(&self, ino: u64, args: &FallocateIn, caller: Caller) -> Result<(), Error> {
+        let range = args.offset..args.offset.checked_add(args.length).ok_or(Error::Refused(Errno::FBIG))?;
+        let punches = args.mode == FALLOC_KEEP_SIZE | FALLOC_PUNCH_HOLE;
+        if !punches && args.mode & !FALLOC_KEEP_SIZE != 0 {
+            return Err(Error::Refused(Errno::OPNOTSUPP));
+        }
+        let inode = self.fs.attributes(ino)?;
+        if inode.flags.contains(Flags::IMMUTABLE) || punches && is_protected(&inode) {
+            return Err(REFUSED);
+        }
+        self.drop_privileges(&inode, caller, || caller.has(CapabilitySet::FSETID))?;
+        if punches {
+            self.note_punched(ino, &range);
+            self.fs.punch_hole(ino, range)?;
+        } else {
+            self.fs.allocate(ino, range, args.mode == FALLOC_KEEP_SIZE)?;
+        }
+        self.sync_change(&inode)
+    }
+
+    pub(super) fn set_attributes(
+        &self,
+        ino: u64,
+        args: &SetattrIn,
+        caller: Caller,
+    ) -> Result<Attributes, Error> {
+        if args.valid & FATTR_SIZE != 0 {
+            let inode = self.fs.attributes(ino)?;
+            if is_protected(&inode) {
+                return Err(REFUSED);
+            }
+            self.drop_privileges(&inode, caller, || args.valid & FATTR_KILL_SUIDGID == 0)?;
+            self.fs.resize(ino, args.size)?;
+        }
+        let changes = privileges::apply_to_chown(&self.fs, ino, caller, attributes::changes(args, now()))?;
+        let inode = self.fs.set_attributes(ino, &changes)?;
+        self.sync_change(&inode).map(|()| inode)
+    }
+}
