@@ -15,12 +15,16 @@ const KERNEL_LIMITS: [(Kernel, &str); 2] = [
     ((6, 9), "a crash of the worker ends the mount, and under dlm_controld has the node fenced"),
 ];
 
+/// The first Linux that passes sync(2) and syncfs(2) on to the mount's daemon.
+const SYNCFS_KERNEL: Kernel = (6, 18);
+
 /// Linux's `PATH_MAX`. A longer path cannot be exported.
 const PATH_BYTES_MAX: usize = 4096;
 
 pub fn check(system: &System, root: &Root, host: &Host, report: &mut Report) {
     for mount in system.mounts.iter().filter(|mount| is_gfs2(mount)) {
         check_kernel(mount, host, report);
+        check_sync(mount, host, report);
         if host.is_selinux_enforcing() && mount.option("context").is_none() {
             let reason: String = format!(
                 "SELinux is enforcing, and is expected to label all files in {} fusefs_t, which confined services may not use",
@@ -50,6 +54,20 @@ fn check_kernel(mount: &Mount, host: &Host, report: &mut Report) {
     }
 }
 
+fn check_sync(mount: &Mount, host: &Host, report: &mut Report) {
+    let is_exempt = mount.has_any(&["ro", "spectator", "sync"]);
+    let Some((major, minor)) = host.kernel().filter(|kernel| *kernel < SYNCFS_KERNEL && !is_exempt) else {
+        return;
+    };
+    let reason = format!(
+        "on this host's Linux {major}.{minor}, sync(2) and syncfs(2) do not wait for {}: changes are durable at most 1 s \
+         later, if the disk completes a journal commit in 0.5 s",
+        mount.directory
+    );
+    let mend = format!("boot Linux {}.{} or later, or rely on fsync(2)", SYNCFS_KERNEL.0, SYNCFS_KERNEL.1);
+    report.add(Code::TakeoverLimit, &mount.at, reason).mend(mend);
+}
+
 fn check_exports(system: &System, root: &Root, report: &mut Report) {
     let mounts: BTreeMap<&Path, &Mount> =
         system.mounts.iter().map(|mount| (Path::new(&mount.directory), mount)).collect();
@@ -61,12 +79,12 @@ fn check_exports(system: &System, root: &Root, report: &mut Report) {
             Path::new(&export.text).ancestors().find_map(|directory| mounts.get(directory));
         if let Some(mount) = innermost.filter(|mount| is_gfs2(mount)) {
             let reason: String = format!(
-                "NFS exports files of {}, whose handles would become stale whenever the kernel drops an inode from its cache",
+                "NFS exports files of {}, whose handles differ from those of the kernel's GFS2, so they become stale when the export moves between the two",
                 mount.directory
             );
             report
                 .add(Code::TakeoverLimit, &export.at, reason)
-                .mend("export it from a node that keeps the kernel's GFS2");
+                .mend("have the clients mount it again after the switch, and do not fail over between both kinds of nodes");
         }
     }
 }

@@ -317,18 +317,31 @@ fn a_shared_gfs2_on_an_old_kernel_gives_warnings() {
         let found = limits(kernel, "0", &[FSTAB]);
         assert_eq!((count(&found, "shared mappings"), count(&found, "fenced")), expected, "{kernel}");
     }
+}
+
+#[test]
+fn a_kernel_that_does_not_pass_on_syncfs_gives_a_warning() {
+    let alone = ("etc/fstab", "/dev/sdb /a gfs2 lockproto=lock_nolock 0 0\n");
+    for kernel in ["5.14.0", "6.17.9"] {
+        let found = limits(kernel, "0", &[alone]);
+        assert!(
+            matches!(&found[..], [only] if only.contains("durable at most 1 s later")),
+            "{kernel}: {found:?}"
+        );
+    }
+    assert_eq!(limits("6.18.0", "0", &[alone]), [""; 0]);
     assert_eq!(
-        limits("6.1.0", "0", &[("etc/fstab", "/dev/sdb /a gfs2 lockproto=lock_nolock 0 0\n")]),
+        limits("6.1.0", "0", &[("etc/fstab", "/dev/sdb /a gfs2 ro,lockproto=lock_nolock 0 0\n")]),
         [""; 0]
     );
 }
 
 #[test]
 fn enforcing_selinux_gives_a_warning_for_a_gfs2_without_a_context() {
-    assert!(matches!(&limits("6.12.0", "1", &[FSTAB])[..], [only] if only.contains("fusefs_t")));
-    assert_eq!(limits("6.12.0", "1", &[]), [""; 0]);
+    assert!(matches!(&limits("6.18.0", "1", &[FSTAB])[..], [only] if only.contains("fusefs_t")));
+    assert_eq!(limits("6.18.0", "1", &[]), [""; 0]);
     let labelled = ("etc/fstab", "/dev/sdb /shared gfs2 context=system_u:object_r:virt_image_t:s0 0 0\n");
-    assert_eq!(limits("6.12.0", "1", &[labelled]), [""; 0]);
+    assert_eq!(limits("6.18.0", "1", &[labelled]), [""; 0]);
 }
 
 #[test]
@@ -339,11 +352,11 @@ fn an_nfs_export_of_a_gfs2_gives_a_warning() {
         ("etc/exports.d/home.exports", "\"/shared/home\" *(rw)\n"),
         ("etc/crm.conf", "primitive nfs ocf:heartbeat:exportfs params directory=/shared/ fsid=1\n"),
     ] {
-        let found = limits("6.12.0", "0", &[fstab, export]);
+        let found = limits("6.18.0", "0", &[fstab, export]);
         assert!(matches!(&found[..], [only] if only.contains("stale")), "{export:?}: {found:?}");
     }
     let others = ("etc/exports", "#/shared *(rw)\n/shared2 *(rw)\n/shared/local/a *(rw)\n");
-    assert_eq!(limits("6.12.0", "0", &[fstab, others]), [""; 0]);
+    assert_eq!(limits("6.18.0", "0", &[fstab, others]), [""; 0]);
 }
 
 #[test]
