@@ -188,6 +188,12 @@ pub const NEEDS: &[Need] = &[
         crates: &[],
     },
     Need {
+        what: "interop-bad-days",
+        packages: &["python3", "git", "rsync"],
+        includes: &["gluster", "interop-gfs2"],
+        crates: &[],
+    },
+    Need {
         what: "interop-release",
         packages: &["git", "python3", "attr", "gfs2-utils"],
         includes: &["lab"],
@@ -265,6 +271,7 @@ pub const NEEDS: &[Need] = &[
             "interop-cluster",
             "interop-locks",
             "interop-release",
+            "interop-bad-days",
             "gluster",
             "book",
             "package",

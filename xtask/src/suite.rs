@@ -31,6 +31,7 @@ pub const INTEROP: &[(&str, &str)] = &[
     ("gluster-tls", "gluster"),
     ("gluster-tests", "interop-gluster-tests"),
     ("fstests", "interop-fstests"),
+    ("bad-days", "interop-bad-days"),
     ("locks", "interop-locks"),
     ("cluster", "interop-cluster"),
     ("scheduler", "interop-cluster"),
@@ -70,7 +71,7 @@ pub struct InteropOptions {
     /// For the suite `release`: regenerate the fixtures that hold each release's on-disk state
     #[arg(long, conflicts_with = "old")]
     write_fixtures: bool,
-    /// For the suite `scheduler`: compare this many generated CIBs, instead of the fixed ones
+    /// For the suites `scheduler` and `bad-days`: run this many seeds, instead of the fixed ones
     #[arg(long, value_name = "COUNT")]
     seeds: Option<u64>,
     /// The first of those seeds

@@ -43,7 +43,7 @@ struct Cli {
     /// Write the earlier release's on-disk state to this directory, as test fixtures
     #[arg(long, value_name = "DIR", requires = "old")]
     write_fixtures: Option<PathBuf>,
-    /// For `scheduler`: compare this many generated CIBs, instead of the fixed ones
+    /// For `scheduler` and `bad-days`: run this many seeds, instead of the fixed ones
     #[arg(long, value_name = "COUNT")]
     seeds: Option<u64>,
     /// The first of those seeds

@@ -4,6 +4,8 @@ use std::fmt;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
 use crate::lockstep;
@@ -22,6 +24,28 @@ pub struct Scenario<C> {
     /// The body of the test scenario, which gets its suite's shared context. The scenario fails if it returns
     /// an error.
     pub run: fn(&mut C) -> anyhow::Result<()>,
+}
+
+/// What selecting and skipping need to know about a row of a suite's table.
+pub trait Listed {
+    fn name(&self) -> &str;
+    /// Whether `--quick` selects the scenario.
+    fn is_quick(&self) -> bool;
+    fn needs(&self) -> &[Need];
+}
+
+impl<C> Listed for Scenario<C> {
+    fn name(&self) -> &str {
+        self.name
+    }
+
+    fn is_quick(&self) -> bool {
+        self.quick
+    }
+
+    fn needs(&self) -> &[Need] {
+        self.needs
+    }
 }
 
 /// A prerequisite of a scenario that not every machine meets.
@@ -84,7 +108,7 @@ pub struct Selection {
     /// The directory to which the suite `release` writes the earlier release's on-disk state, as test
     /// fixtures.
     pub write_fixtures: Option<PathBuf>,
-    /// The seeds that the suite `scheduler` runs instead of its fixed ones.
+    /// The seeds that the suites `scheduler` and `bad-days` run instead of their fixed ones.
     pub seeds: Option<Range<u64>>,
     /// For the suite `gfs2-mixed`: the one implementation that replaces both in every scenario.
     pub all_nodes: Option<Implementation>,
@@ -137,6 +161,40 @@ struct Tally {
     skipped: usize,
 }
 
+impl Tally {
+    /// Whether this machine lacks a prerequisite of the scenario. If so, reports and counts the skip.
+    fn skips(&mut self, scenario: &impl Listed) -> bool {
+        let missing: Vec<String> = scenario.needs().iter().filter_map(|need| need.missing()).collect();
+        if !missing.is_empty() {
+            println!("skip {} 0.0 {}", scenario.name(), missing.join(", "));
+            self.skipped += 1;
+        }
+        !missing.is_empty()
+    }
+
+    /// Reports and counts a scenario's result, with its details indented below.
+    fn record(&mut self, name: &str, started: Instant, result: anyhow::Result<String>) {
+        let (word, count, details) = match result {
+            Ok(details) => ("ok", &mut self.passed, details),
+            Err(error) => ("FAIL", &mut self.failed, format!("{error:#}")),
+        };
+        *count += 1;
+        println!("{word} {name} {:.1}", started.elapsed().as_secs_f64());
+        details.lines().for_each(|line| println!("    {line}"));
+    }
+
+    /// Prints the summary, and returns whether at least one scenario ran and none failed.
+    fn conclude(self) -> bool {
+        if self.passed + self.failed == 0 {
+            eprintln!(
+                "interop: no scenario ran: the selection is empty, or every selected scenario was skipped"
+            );
+        }
+        println!("{self}");
+        self.failed == 0 && self.passed > 0
+    }
+}
+
 /// Formats the numbers of passed, failed and skipped test scenarios as one line.
 impl fmt::Display for Tally {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -152,22 +210,15 @@ pub fn run<'a, C: 'a>(
     selection: &Selection,
     prepare: impl FnOnce() -> anyhow::Result<C>,
 ) -> anyhow::Result<bool> {
-    let candidates = scenarios.into_iter().filter(|scenario| !selection.quick || scenario.quick);
-    let selected = selection.pick(candidates, |scenario| scenario.name);
+    let selected = select(scenarios, selection);
     if selection.list {
-        selected.for_each(|scenario| {
-            println!("{}{}", scenario.name, if scenario.quick { " (quick)" } else { "" })
-        });
-        return Ok(true);
+        return Ok(list(&selected));
     }
     let mut tally = Tally::default();
     let mut prepare = Some(prepare);
     let mut context = None;
     for scenario in selected {
-        let missing: Vec<String> = scenario.needs.iter().filter_map(|need| need.missing()).collect();
-        if !missing.is_empty() {
-            println!("skip {} 0.0 {}", scenario.name, missing.join(", "));
-            tally.skipped += 1;
+        if tally.skips(scenario) {
             continue;
         }
         let started = Instant::now();
@@ -175,32 +226,62 @@ pub fn run<'a, C: 'a>(
             context = Some(prepare()?);
         }
         let Some(context) = context.as_mut() else { continue };
-        let result = (scenario.run)(context);
-        let seconds = started.elapsed().as_secs_f64();
-        match result {
-            Ok(()) => {
-                println!("ok {} {seconds:.1}", scenario.name);
-                tally.passed += 1;
-            }
-            Err(error) => {
-                println!("FAIL {} {seconds:.1}", scenario.name);
-                format!("{error:#}").lines().for_each(|line| println!("    {line}"));
-                tally.failed += 1;
-            }
-        }
+        tally.record(scenario.name, started, (scenario.run)(context).map(|()| String::new()));
     }
     // Tear the context down first, so that the summary is the last line.
     drop(context);
-    if tally.passed + tally.failed == 0 {
-        eprintln!("interop: no scenario ran: the selection is empty, or every selected scenario was skipped");
+    Ok(tally.conclude())
+}
+
+/// Runs scenarios that share no state, `jobs` at a time, and returns whether at least one ran and none failed. The text
+/// that `run` returns is printed below the scenario's result.
+pub fn run_concurrently<T: Listed + Sync>(
+    scenarios: &[T],
+    selection: &Selection,
+    jobs: usize,
+    run: impl Fn(&T) -> anyhow::Result<String> + Sync,
+) -> bool {
+    let mut selected = select(scenarios, selection);
+    if selection.list {
+        return list(&selected);
     }
-    println!("{tally}");
-    Ok(tally.failed == 0 && tally.passed > 0)
+    let mut tally = Tally::default();
+    selected.retain(|scenario| !tally.skips(*scenario));
+    let (next, tally) = (AtomicUsize::new(0), Mutex::new(tally));
+    std::thread::scope(|scope| {
+        for _ in 0..jobs {
+            scope.spawn(|| {
+                while let Some(scenario) = selected.get(next.fetch_add(1, Ordering::Relaxed)) {
+                    let started = Instant::now();
+                    let result = run(scenario);
+                    tally.lock().unwrap_or_else(PoisonError::into_inner).record(
+                        scenario.name(),
+                        started,
+                        result,
+                    );
+                }
+            });
+        }
+    });
+    tally.into_inner().unwrap_or_else(PoisonError::into_inner).conclude()
+}
+
+fn select<'a, T: Listed>(scenarios: impl IntoIterator<Item = &'a T>, selection: &Selection) -> Vec<&'a T> {
+    let candidates = scenarios.into_iter().filter(|scenario| !selection.quick || scenario.is_quick());
+    selection.pick(candidates, |scenario| scenario.name()).collect()
+}
+
+/// Prints the scenarios' names. Listing always succeeds.
+fn list(scenarios: &[&impl Listed]) -> bool {
+    for scenario in scenarios {
+        println!("{}{}", scenario.name(), if scenario.is_quick() { " (quick)" } else { "" });
+    }
+    true
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Need, Scenario, Selection, run};
+    use super::{Need, Scenario, Selection, run, run_concurrently};
 
     #[test]
     fn a_suite_fails_unless_a_scenario_ran() {
@@ -224,6 +305,11 @@ mod tests {
                 partition: "1/1".parse().unwrap(),
             };
             assert_eq!(run(&scenarios, &selection, || Ok(())).unwrap(), expected, "--only {only}");
+            let concurrently = |result: fn() -> anyhow::Result<String>| {
+                run_concurrently(&scenarios, &selection, 2, |_| result())
+            };
+            assert_eq!(concurrently(|| Ok(String::new())), expected, "--only {only}");
+            assert!(!concurrently(|| anyhow::bail!("broken")), "--only {only}");
         }
     }
 }

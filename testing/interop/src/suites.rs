@@ -1,5 +1,6 @@
 //! The table of all suites.
 
+mod bad_days;
 mod cluster;
 mod drbd;
 mod drbdmeta;
@@ -106,6 +107,11 @@ pub const SUITES: &[Suite] = &[
         name: "fstests",
         against: "fstests' generic/quick, on Lockstep, the kernel's GFS2 and GlusterFS (`--built DIR`)",
         run: fstests::run,
+    },
+    Suite {
+        name: "bad-days",
+        against: "GlusterFS and the kernel's GFS2 under the same faults: no success is lost only with Lockstep",
+        run: bad_days::run,
     },
     Suite {
         name: "locks",
