@@ -26,8 +26,16 @@ impl Brick {
     /// Writes `pattern` to the health check file and reads it back, as upstream does.
     ///
     /// # Errors
-    /// If the write or the read fails, or the data differs (EIO).
+    /// If the write or the read fails, or the data differs (EIO). A full disk is healthy: clients need the brick
+    /// to read files, and to delete them.
     pub fn check_health(&self, pattern: &[u8]) -> Result<()> {
+        match self.write_and_read_back(pattern) {
+            Err(Errno::NOSPC | Errno::DQUOT) => Ok(()),
+            result => result,
+        }
+    }
+
+    fn write_and_read_back(&self, pattern: &[u8]) -> Result<()> {
         let flags = OFlags::CREATE | OFlags::TRUNC | OFlags::RDWR;
         let file = self.tree.root.fd.open(HEALTH_CHECK_FILE, flags, Mode::from_raw_mode(0o644))?;
         if file.write(0, pattern)? == pattern.len() && file.read(0, pattern.len())? == pattern {
@@ -75,6 +83,26 @@ impl Brick {
         match self.tree.remove(&gfid) {
             Err(Errno::NOENT) => Ok(()),
             other => other,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rustix::fs::{CWD, FileType, Mode, makedev, mknodat};
+    use rustix::io::Errno;
+
+    use crate::Policy;
+    use crate::test_brick::TestBrick;
+
+    #[test]
+    fn a_full_disk_is_healthy_but_one_that_loses_data_is_not() {
+        let (full, null) = (makedev(1, 7), makedev(1, 3));
+        for (device, expected) in [(full, Ok(())), (null, Err(Errno::IO))] {
+            let Some(brick) = TestBrick::new("a_full_disk_is_healthy", Policy::default()) else { return };
+            let path = brick.path_of(".glusterfs/health_check");
+            mknodat(CWD, path, FileType::CharacterDevice, Mode::RWXU, device).unwrap();
+            assert_eq!(brick.check_health(b"pattern"), expected);
         }
     }
 }
