@@ -174,13 +174,14 @@ impl Resource {
         self.resize_if_drained(volume);
     }
 
-    /// Writes the metadata for the new size. A shrinking device first waits until no request is in flight.
+    /// Writes the metadata for the new size. A shrinking device first waits for the requests on its disk, because
+    /// the metadata may move into their range. It must not wait for any other: such a request may need a packet that
+    /// is deferred behind the resize.
     pub(crate) fn resize_if_drained(&mut self, volume: u16) {
         let Self { devices, ctx, .. } = self;
         let Some(device) = devices.get_mut(&volume) else { return };
         let Some(plan) = device.resize.unwritten_plan() else { return };
-        let is_drained: bool = !device.requests.has_fragments()
-            && !device.requests.has_reads()
+        let is_drained = !device.requests.is_using_disk()
             && device.peer_writes.count() == 0
             && device.peer_reads.count() == 0;
         if device.resize.is_shrinking() && !is_drained {

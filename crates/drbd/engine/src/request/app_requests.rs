@@ -256,8 +256,10 @@ impl AppRequests {
         !self.fragments.is_empty()
     }
 
-    pub fn has_reads(&self) -> bool {
-        !self.reads.is_empty()
+    /// Whether a read or a write is pending on the local disk.
+    pub fn is_using_disk(&self) -> bool {
+        self.fragments.values().any(|fragment| fragment.awaits_disk_since().is_some())
+            || self.reads.values().any(|read| read.remote.is_none())
     }
 
     /// Returns the number of reads and writes in flight (`ap` in /proc/drbd).
@@ -296,7 +298,7 @@ impl AppRequests {
     pub fn leftovers(&self) -> Option<&'static str> {
         let kinds: [(bool, &'static str); 4] = [
             (self.has_fragments() || !self.writes.is_empty(), "an application write"),
-            (self.has_reads(), "an application read"),
+            (!self.reads.is_empty(), "an application read"),
             (!self.flushes.is_empty(), "a flush"),
             (!self.queued.is_empty() || !self.withheld.is_empty(), "a queued request"),
         ];

@@ -6,23 +6,14 @@
 
 use units::SectorRange;
 
-use crate::device::Device;
 use crate::event::Tag;
 use crate::resource::Resource;
-
-impl Device {
-    /// Whether a write needs activity log extents to start. A shrink is exempt: it waits for all writes, and
-    /// defers the packets that would end a disk's negotiation.
-    fn requires_logged_writes(&self) -> bool {
-        self.disk.is_some() && !self.resize.is_shrinking()
-    }
-}
 
 impl Resource {
     /// Parks a write fragment that has its range lock but lacks the extents that it needs, and returns whether it
     /// did. The fragment gives up the range lock and keeps the resync gate.
     pub(crate) fn park_if_unlogged(&mut self, volume: u16, tag: Tag) -> bool {
-        let Some(device) = self.devices.get_mut(&volume).filter(|d| d.requires_logged_writes()) else {
+        let Some(device) = self.devices.get_mut(&volume).filter(|d| d.disk.is_some()) else {
             return false;
         };
         let Some(fragment) = device.requests.fragment(tag).filter(|f| !f.has_extents()) else { return false };
@@ -36,7 +27,7 @@ impl Resource {
     /// Continues the parked write fragments once the disk is usable or gone.
     pub(crate) fn resume_parked_writes(&mut self, volume: u16) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
-        if device.requires_logged_writes() && !device.has_usable_disk() {
+        if device.disk.is_some() && !device.has_usable_disk() {
             return;
         }
         for tag in device.requests.take_parked() {

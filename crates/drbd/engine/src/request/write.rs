@@ -107,9 +107,11 @@ impl Resource {
         let is_fencing: bool = self.waits_for_peer();
         let Self { devices, ctx, connection, frozen, .. } = self;
         let Some(device) = devices.get_mut(&volume) else { return };
-        let replicates: bool = device.state().replicates() && connection.is_open();
-        let freezes: bool = is_fencing && !replicates;
-        let usable: bool = device.has_usable_disk();
+        // The device may have shrunk while the fragment waited. It then reaches neither disk, and fails.
+        let fits = device.requests.fragment(tag).is_some_and(|f| f.range().end() <= device.size_sectors());
+        let replicates: bool = fits && device.state().replicates() && connection.is_open();
+        let freezes: bool = fits && is_fencing && !replicates;
+        let usable: bool = fits && device.has_usable_disk();
         let may_unmap: bool = device.discards_zero();
         let conn: C = device.state().conn;
         let payload: Option<Payload> = device.requests.payload_of(tag);

@@ -9,6 +9,7 @@ mod hostile;
 mod less_durable;
 mod losses;
 mod pair;
+mod protocols;
 mod read_balancing;
 mod restart_grace;
 mod resync_commands;

@@ -1,12 +1,18 @@
 //! Tests of online resize: the packets, the metadata writes and the resync.
 
-use drbd_api::admin::ResizeParams;
-use drbd_engine::event::{AdminCommand, Event, MetaBlock, MetaStep};
+use drbd_api::admin::{DiskOptions, ResizeParams};
+use drbd_engine::event::{
+    AdminCommand, CommandId, Event, IoRequest, IoRequestId, MetaBlock, MetaStep, Payload,
+};
+use drbd_format::bitmap::Bitmap;
 use drbd_format::meta::{DiskSizes, Layout, MetaFlags};
 use drbd_format::names::{ConnectionState as C, DiskState as D};
 use drbd_format::wire::Packet;
+use units::SectorRange;
 
+use crate::two_nodes::fresh_disk::fresh_disk;
 use crate::two_nodes::pair::Pair;
+use crate::two_nodes::timeouts::settle;
 
 const IN_SYNC: (C, D, D) = (C::Connected, D::UpToDate, D::UpToDate);
 
@@ -186,13 +192,87 @@ fn application_io_continues_during_a_resize() {
     }
 }
 
+/// Returns a pair whose diskless Primary has begun three overlapping writes, and then an attach. The peer has
+/// shrunk to 8000 sectors, and its new size is in flight ahead of its reply to the attach.
+fn attaching_while_the_peer_shrinks() -> Pair {
+    let mut pair = Pair::in_sync(1);
+    settle(&mut pair);
+    let uuids = pair.nodes[0].engine.status().devices[0].uuids;
+    assert_eq!(pair.run_command(0, AdminCommand::Detach { volume: 0 }), 0);
+    settle(&mut pair);
+    let ticket = CommandId(pair.number());
+    pair.handle(1, Event::Admin { ticket, command: resize(ResizeParams { size_sectors: 8000, ..PLAIN }) });
+    while !pair.replies.contains_key(&ticket) {
+        pair.step(1);
+    }
+    for _ in 0..3 {
+        submit(&mut pair, IoRequest::Write { range: SectorRange::new(8, 8), fua: false });
+    }
+    let mut disk = fresh_disk(SMALL);
+    disk.bitmap = Bitmap::of_device(usable(SMALL));
+    disk.superblock.la_size_sectors = usable(SMALL);
+    disk.superblock.uuids = uuids;
+    disk.superblock.flags = MetaFlags::CONSISTENT.with(MetaFlags::WAS_UP_TO_DATE);
+    pair.attach_disk(0, disk);
+    pair.sent.clear();
+    pair
+}
+
+fn submit(pair: &mut Pair, op: IoRequest) {
+    let request = IoRequestId(pair.number());
+    let payload = matches!(op, IoRequest::Write { .. }).then(|| Payload(Payload::FROM_DRIVER | request.0));
+    pair.handle(0, Event::Submit { volume: 0, request, op, payload });
+}
+
+/// The peer no longer marks such a write, so only the local disk's activity log could record that it lacks it.
+#[test]
+fn a_shrink_lets_no_write_bypass_a_disk_that_is_being_attached() {
+    let mut pair = attaching_while_the_peer_shrinks();
+    let has_sent_write = |pair: &Pair| pair.sent.iter().any(|(_, packet)| matches!(packet, Packet::Data(_)));
+    pair.until_holds(has_sent_write);
+    assert!(pair.state(0).1 > D::Negotiating, "the write has left in the state {:?}", pair.state(0));
+    pair.until_holds(|pair| pair.completed.len() == 3);
+    assert!(pair.completed.iter().all(|(_, is_ok)| *is_ok));
+}
+
+/// The reply to the read follows the peer's new size on the data socket, so it waits for the shrink.
+#[test]
+fn a_shrink_does_not_wait_for_a_read_from_the_peer() {
+    let mut pair = Pair::in_sync(1);
+    let options = DiskOptions { read_balancing: 1, ..DiskOptions::default() };
+    assert_eq!(pair.run_command(0, AdminCommand::DiskOptions { volume: 0, options }), 0);
+    settle(&mut pair);
+    pair.command(1, resize(ResizeParams { size_sectors: 8000, ..PLAIN }));
+    (0..50).for_each(|_| pair.step(1));
+    submit(&mut pair, IoRequest::Read(SectorRange::new(8, 8)));
+    pair.until_holds(|pair| pair.completed.len() == 1 && pair.sizes() == [8000, 8000]);
+    assert!(!pair.log.iter().any(|line| line.contains("Connection closed")), "{:#?}", pair.log);
+}
+
+#[test]
+fn a_waiting_write_fails_if_a_shrink_has_removed_its_range() {
+    let mut pair = Pair::in_sync(1);
+    settle(&mut pair);
+    pair.hung = Some(1);
+    for _ in 0..2 {
+        submit(&mut pair, IoRequest::Write { range: SectorRange::new(9000, 8), fua: false });
+    }
+    settle(&mut pair);
+    assert_eq!(pair.run_command(0, resize(ResizeParams { size_sectors: 8000, ..PLAIN })), 0);
+    pair.hung = None;
+    pair.until_holds(|pair| pair.completed.len() == 2 && pair.sizes() == [8000, 8000]);
+    pair.completed.sort();
+    assert_eq!(pair.completed.iter().map(|(_, is_ok)| *is_ok).collect::<Vec<_>>(), [true, false]);
+    assert_eq!(pair.state(0), IN_SYNC);
+}
+
 #[test]
 fn a_device_has_the_larger_blocks_of_the_two_disks() {
     let mut pair = Pair::in_sync(4);
     let blocks = |pair: &Pair| [0, 1].map(|n| pair.nodes[n].engine.status().devices[0].block_bytes);
     assert_eq!(blocks(&pair), [512, 512]);
     assert_eq!(pair.run_command(1, AdminCommand::Detach { volume: 0 }), 0);
-    let mut disk = crate::two_nodes::fresh_disk::fresh_disk(SMALL);
+    let mut disk = fresh_disk(SMALL);
     disk.logical_block_bytes = 4096;
     pair.attach_disk(1, disk);
     pair.until(IN_SYNC);
