@@ -195,7 +195,7 @@ pub const NEEDS: &[Need] = &[
     },
     Need {
         what: "interop-release",
-        packages: &["git", "python3", "attr", "gfs2-utils"],
+        packages: &["git", "python3", "attr", "curl", "gfs2-utils"],
         includes: &["lab"],
         crates: &[],
     },

@@ -9,7 +9,10 @@ use anyhow::{Context, ensure};
 use crate::process;
 
 /// The Lockstep releases with which this build must stay compatible, oldest first.
-pub const RELEASES: &[Release] = &[Release { commit: "0432d6f979e8b5a34c03da1da2367af9d1e05844" }];
+pub const RELEASES: &[Release] = &[
+    Release { commit: "0432d6f979e8b5a34c03da1da2367af9d1e05844" },
+    Release { commit: "88b32ef2e186434d6a8c77a0fec58ffbda485a8b" },
+];
 
 /// Cargo settings that speed up building an earlier Lockstep release for the compatibility tests. That build
 /// takes longer than the tests do, so it omits debug information and incremental state.

@@ -1,46 +1,43 @@
 //! Tests that this build opens the state that earlier releases stored. `cargo xtask interop release
 //! --write-fixtures` creates the archives.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use interop::suites::release::stored::{self, Kind};
 
-fn open_in_every_release(test: &str, kind: &Kind) {
-    if !testing_lab::can_run(test) {
-        return;
+fn open(test: &str, release: &str, kind: &Kind) {
+    if testing_lab::can_run(test) {
+        kind.open(&Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures").join(release));
     }
-    let fixtures: PathBuf = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures");
-    let releases: Vec<PathBuf> = fixtures.read_dir().unwrap().map(|entry| entry.unwrap().path()).collect();
-    assert!(!releases.is_empty(), "{} is empty", fixtures.display());
-    releases.iter().for_each(|release| kind.open(release));
 }
 
-#[test]
-fn drbd_resyncs_the_stored_bitmap_and_activity_log() {
-    open_in_every_release("drbd_resyncs_the_stored_bitmap_and_activity_log", &stored::DRBD);
+/// Defines a module with one test for each kind of state in a release's directory of fixtures.
+macro_rules! release {
+    ($module:ident, $directory:literal, { $($test:ident: $kind:ident,)* }) => {
+        mod $module {
+            $(#[test]
+            fn $test() {
+                super::open(stringify!($test), $directory, &super::stored::$kind);
+            })*
+        }
+    };
 }
 
-#[test]
-fn gfs2_replays_the_stored_journal() {
-    open_in_every_release("gfs2_replays_the_stored_journal", &stored::GFS2);
-}
+release!(release_0_1, "0432d6f", {
+    drbd_resyncs_the_stored_bitmap_and_activity_log: DRBD,
+    gfs2_replays_the_stored_journal: GFS2,
+    a_stored_pool_serves_and_heals_its_bricks: POOL,
+    a_stored_pool_with_unsupported_options_starts: POOL_UNSUPPORTED,
+    a_stored_cluster_resumes_its_views_and_resources: CLUSTER,
+    a_stored_cib_with_unsupported_settings_starts: CIB_UNSUPPORTED,
+});
 
-#[test]
-fn a_stored_pool_serves_and_heals_its_bricks() {
-    open_in_every_release("a_stored_pool_serves_and_heals_its_bricks", &stored::POOL);
-}
-
-#[test]
-fn a_stored_pool_with_unsupported_options_starts() {
-    open_in_every_release("a_stored_pool_with_unsupported_options_starts", &stored::POOL_UNSUPPORTED);
-}
-
-#[test]
-fn a_stored_cluster_resumes_its_views_and_resources() {
-    open_in_every_release("a_stored_cluster_resumes_its_views_and_resources", &stored::CLUSTER);
-}
-
-#[test]
-fn a_stored_cib_with_unsupported_settings_starts() {
-    open_in_every_release("a_stored_cib_with_unsupported_settings_starts", &stored::CIB_UNSUPPORTED);
-}
+release!(release_0_2, "88b32ef", {
+    drbd_resyncs_the_stored_bitmap_and_activity_log: DRBD,
+    gfs2_replays_the_stored_journal: GFS2,
+    a_shared_gfs2_is_recovered_after_the_loss_of_both_nodes: SHARED_GFS2,
+    a_stored_pool_serves_and_heals_its_bricks: POOL,
+    stored_volumes_keep_their_fragments_shards_and_limits: VOLUMES,
+    a_stored_cluster_resumes_its_views_and_resources: CLUSTER,
+    a_stored_cluster_keeps_its_certificates_and_rules: TLS_AND_RULES,
+});

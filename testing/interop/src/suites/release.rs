@@ -7,6 +7,7 @@ mod gfs2;
 mod gluster;
 mod site;
 pub mod stored;
+mod version;
 mod writer;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -17,11 +18,14 @@ use anyhow::{Context, anyhow, ensure};
 use crate::lockstep;
 use crate::scenario::{self, Need, Scenario, Selection};
 
+use version::Version;
+
 const NEEDS: &[Need] = &[
     Need::Root,
     Need::Path("/dev/fuse"),
     Need::Path("/lib/systemd/systemd"),
     Need::Program("python3"),
+    Need::Program("curl"),
     Need::Program("getfattr"),
     Need::Program("fsck.gfs2"),
 ];
@@ -30,6 +34,7 @@ const NEEDS: &[Need] = &[
 /// any.
 struct Release {
     old: PathBuf,
+    version: Version,
     current: PathBuf,
     fixtures: Option<PathBuf>,
 }
@@ -47,7 +52,7 @@ impl Release {
             "{} is the program under test, not an old one",
             old.display()
         );
-        Ok(Self { old, current, fixtures: selection.write_fixtures.clone() })
+        Ok(Self { version: Version::of(&old)?, old, current, fixtures: selection.write_fixtures.clone() })
     }
 
     fn stored(&self, kind: &stored::Kind) {
@@ -77,12 +82,10 @@ const SCENARIOS: &[Scenario<Release>] = &[
     scenario!("stored-drbd", |r| r.stored(&stored::DRBD)),
     scenario!("stored-gfs2", |r| r.stored(&stored::GFS2)),
     scenario!("stored-pool", |r| r.stored(&stored::POOL)),
-    scenario!("stored-pool-unsupported", |r| r.stored(&stored::POOL_UNSUPPORTED)),
     scenario!("stored-cluster", |r| r.stored(&stored::CLUSTER)),
-    scenario!("stored-cib-unsupported", |r| r.stored(&stored::CIB_UNSUPPORTED)),
     scenario!("upgrade-mirror", |r| drbd::upgrade(&r.old, &r.current)),
-    scenario!("upgrade-cluster", |r| cluster::upgrade(&r.old, &r.current)),
-    scenario!("upgrade-shared-gfs2", |r| gfs2::upgrade(&r.old, &r.current)),
+    scenario!("upgrade-cluster", |r| cluster::upgrade(&r.old, &r.current, r.version)),
+    scenario!("upgrade-shared-gfs2", |r| gfs2::upgrade(&r.old, &r.current, r.version)),
     scenario!("upgrade-gluster", |r| gluster::upgrade(&r.old, &r.current)),
     scenario!("mixed-mirror-old-new", |r| drbd::mixed(&r.old, &r.current)),
     scenario!("mixed-mirror-new-old", |r| drbd::mixed(&r.current, &r.old)),
@@ -90,11 +93,29 @@ const SCENARIOS: &[Scenario<Release>] = &[
     scenario!("mixed-cluster-new-old", |r| cluster::mixed(&r.current, &r.old)),
     scenario!("mixed-gfs2-old-new", |r| gfs2::mixed(&r.old, &r.current)),
     scenario!("mixed-gfs2-new-old", |r| gfs2::mixed(&r.current, &r.old)),
-    scenario!("mixed-gluster-old-new", |r| gluster::mixed(&r.old, &r.current)),
-    scenario!("mixed-gluster-new-old", |r| gluster::mixed(&r.current, &r.old)),
+    scenario!("mixed-gluster-old-new", |r| gluster::mixed(&r.old, &r.current, r.version)),
+    scenario!("mixed-gluster-new-old", |r| gluster::mixed(&r.current, &r.old, r.version)),
+];
+
+/// The scenarios for settings that only release 0.1.0 accepted.
+const ONLY_0_1: &[Scenario<Release>] = &[
+    scenario!("stored-pool-unsupported", |r| r.stored(&stored::POOL_UNSUPPORTED)),
+    scenario!("stored-cib-unsupported", |r| r.stored(&stored::CIB_UNSUPPORTED)),
+];
+
+/// The scenarios for formats that release 0.2.0 has added.
+const SINCE_0_2: &[Scenario<Release>] = &[
+    scenario!("stored-shared-gfs2", |r| r.stored(&stored::SHARED_GFS2)),
+    scenario!("stored-volumes", |r| r.stored(&stored::VOLUMES)),
+    scenario!("stored-tls-and-rules", |r| r.stored(&stored::TLS_AND_RULES)),
 ];
 
 /// Runs the selected scenarios and returns whether none failed.
 pub(super) fn run(selection: &Selection) -> anyhow::Result<bool> {
-    scenario::run(SCENARIOS, selection, || Release::new(selection))
+    let tables = match selection.old.as_deref().map(Version::of).transpose()? {
+        Some(Version::V0_1) => vec![SCENARIOS, ONLY_0_1],
+        Some(Version::V0_2) => vec![SCENARIOS, SINCE_0_2],
+        None => vec![SCENARIOS, ONLY_0_1, SINCE_0_2],
+    };
+    scenario::run(tables.into_iter().flatten(), selection, || Release::new(selection))
 }

@@ -6,6 +6,7 @@ use testing_lab::cluster::{self, Witness};
 
 use super::drbd::{self, PAIR};
 use super::site::{Init, OTHER, Server, Site};
+use super::version::Version;
 use super::writer::{self, Acknowledged};
 
 pub const SERVERS: &[&str] = &["a", "b", "w"];
@@ -104,14 +105,18 @@ fn assert_healthy(site: &Site, active: Server<'_>) {
 
 /// Tests a rolling upgrade of a cluster. Each node is upgraded and rebooted while it runs the service, and
 /// the witness is restarted in between.
-pub fn upgrade(old: &Path, current: &Path) {
+pub fn upgrade(old: &Path, current: &Path, version: Version) {
     let site = Site::boot(SERVERS, Init::Systemd);
     let [a, b, w] = ["a", "b", "w"].map(|name| site.server(name));
     site.install(old);
     set_up(&site);
     let upgrade = |node: Server<'_>, peer: Server<'_>| {
         node.install(current);
-        node.prints(3, "lockstep upgrade", &["not upgraded: DRBD daemon", "not upgraded: cluster daemon"]);
+        match version {
+            Version::V0_1 => node.prints(3, "lockstep upgrade", &["not upgraded: DRBD daemon"]),
+            Version::V0_2 => drbd::upgrade_under_supervisors(node, 3, &["DRBD daemon"]),
+        }
+        node.prints(3, "lockstep upgrade", &["not upgraded: cluster daemon"]);
         // The old daemons now run under the new units, and get their commands from the new tools.
         assert_healthy(&site, node);
         node.reboot();

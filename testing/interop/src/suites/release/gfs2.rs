@@ -5,9 +5,12 @@ use std::path::Path;
 use super::cluster::{self, SERVERS};
 use super::drbd::{self, PAIR};
 use super::site::{Init, OTHER, Server, Site};
+use super::version::Version;
 use super::writer::{self, Acknowledged};
 
-const SHARED: &str = "/srv/shared";
+pub const SHARED: &str = "/srv/shared";
+
+pub const DISK_MIB: u32 = 128;
 
 const TWO_PRIMARIES: &str =
     "net { allow-two-primaries yes; after-sb-0pri discard-zero-changes; after-sb-1pri discard-secondary; }";
@@ -15,28 +18,38 @@ const TWO_PRIMARIES: &str =
 /// Creates a GFS2 on the lab cluster, mounts it on both nodes, and starts a background writer on each.
 fn set_up(site: &Site) {
     writer::install(site);
+    create(site);
+    PAIR.iter().for_each(|name| join(site, site.server(name)));
+}
+
+/// Starts the lab cluster, and creates a GFS2 for both nodes on its DRBD resource.
+pub fn create(site: &Site) {
     cluster::configure(site);
     cluster::start_all(site);
-    drbd::configure(site, 0, 128, &format!("{}\n{TWO_PRIMARIES}", drbd::FENCING));
+    drbd::configure(site, 0, DISK_MIB, &format!("{}\n{TWO_PRIMARIES}", drbd::FENCING));
     drbd::create(site);
     site.server("a").run(
         "crm configure primitive dlm ocf:pacemaker:controld op monitor interval=60s
         crm -w configure clone dlms dlm meta interleave=true
         drbdadm primary r0; mkfs.gfs2 -O -K -J 8 -j 2 -p lock_dlm -t lab:shared /dev/drbd0",
     );
-    PAIR.iter().for_each(|name| join(site, site.server(name)));
 }
 
 /// Mounts the shared GFS2 on a lab server whose cluster daemon is running, and starts a background process
 /// that writes to it.
 #[track_caller]
 fn join(site: &Site, node: Server<'_>) {
+    mount(site, node);
+    writer::start(node, SHARED);
+}
+
+#[track_caller]
+pub fn mount(site: &Site, node: Server<'_>) {
     cluster::await_members(site);
     node.run("drbdadm adjust r0");
     drbd::await_sync(site);
     node.wait_for("crm_mon -1", &["Started: [ a b ]"]);
     node.run(&format!("drbdadm primary r0; mkdir -p {SHARED}; mount -t gfs2 -o noatime /dev/drbd0 {SHARED}"));
-    writer::start(node, SHARED);
 }
 
 /// Asserts that the background writers on both GFS2 nodes make progress, and that each node sees the other's
@@ -63,18 +76,27 @@ fn unmount_and_check(nodes: [Server<'_>; 2]) {
 
 /// Tests a rolling upgrade of GFS2: upgrades and reboots each node in turn while both write. Each gets a
 /// certificate, so the first must fall back to the old peer's protocols.
-pub fn upgrade(old: &Path, current: &Path) {
+pub fn upgrade(old: &Path, current: &Path, version: Version) {
     let site = Site::boot(SERVERS, Init::Systemd);
     let (a, b) = (site.server("a"), site.server("b"));
     site.install(old);
     set_up(&site);
     for (node, peer) in [(b, a), (a, b)] {
         node.install(current);
-        let kept =
-            ["not upgraded: DRBD daemon", "not upgraded: GFS2 on /dev/drbd0", "not upgraded: cluster daemon"];
-        node.prints(3, "lockstep upgrade", &kept);
+        let obstacle = match version {
+            Version::V0_1 => {
+                let kept = ["not upgraded: DRBD daemon", "not upgraded: GFS2 on /dev/drbd0"];
+                node.prints(3, "lockstep upgrade", &kept);
+                "cluster lab: its daemon runs a release without TLS"
+            }
+            Version::V0_2 => {
+                replace_workers(&site, [node, peer]);
+                "mirror r0/0: no TLS"
+            }
+        };
+        node.prints(3, "lockstep upgrade", &["not upgraded: cluster daemon"]);
         node.install_certificate(b);
-        node.prints(1, "lockstep tls require 2>&1", &["cluster lab: its daemon runs a release without TLS"]);
+        node.prints(1, "lockstep tls require 2>&1", &[obstacle]);
         assert_shared([a, b]);
         // drbd.service takes the resource down at shutdown; this one was brought up by hand.
         node.run("systemctl start drbd");
@@ -89,6 +111,18 @@ pub fn upgrade(old: &Path, current: &Path) {
         &["cluster lab: TLS to b", "lockspace shared: TLS to b", "r0/0: no TLS"],
     );
     unmount_and_check([a, b]);
+}
+
+/// Upgrades the DRBD and GFS2 workers of the first node, which must take over the old ones' devices, open files
+/// and locks.
+fn replace_workers(site: &Site, [node, peer]: [Server<'_>; 2]) {
+    let lock = format!("{SHARED}/lock-of-{}", node.name());
+    node.run(&format!("systemd-run flock {lock} sh -c 'touch /run/locked; sleep 1d'"));
+    node.wait("test -e /run/locked");
+    drbd::upgrade_under_supervisors(node, 3, &["DRBD daemon", "GFS2 on /dev/drbd0"]);
+    drbd::await_sync(site);
+    assert_shared([node, peer]);
+    peer.expect(1, &format!("flock --nonblock {lock} true"));
 }
 
 /// Tests GFS2 on two nodes with different Lockstep versions: they share locks, and the second recovers the

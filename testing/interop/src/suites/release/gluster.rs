@@ -4,6 +4,7 @@ use std::path::Path;
 
 use super::drbd::upgrade_under_supervisors;
 use super::site::{Init, OTHER, Server, Site};
+use super::version::Version;
 use super::writer::{self, Acknowledged};
 
 pub const SERVERS: &[&str] = &["a", "b", "c"];
@@ -111,7 +112,7 @@ pub fn upgrade(old: &Path, current: &Path) {
 
 /// Tests a GlusterFS pool with two Lockstep versions. Server `a` runs `first`, and founds and leads the pool.
 /// Servers `b` and `c` run `second`.
-pub fn mixed(first: &Path, second: &Path) {
+pub fn mixed(first: &Path, second: &Path, old: Version) {
     let site = Site::boot(SERVERS, Init::Tiny);
     let [a, b, c] = ["a", "b", "c"].map(|name| site.server(name));
     a.install(first);
@@ -133,7 +134,10 @@ pub fn mixed(first: &Path, second: &Path) {
     b.wait_for("gluster volume status data clients", &["a:/bricks/data"]);
 
     change_options(&site);
-    refuse_what_one_release_lacks(&site);
+    match old {
+        Version::V0_1 => refuse_what_one_release_lacks(&site),
+        Version::V0_2 => share_dispersed_and_sharded_files(&site),
+    }
     rebalance(&site);
     replace_brick(&site);
 
@@ -184,6 +188,33 @@ fn refuse_what_one_release_lacks(site: &Site) {
         }
         server.prints(0, &format!("{tool} gluster volume get all cluster.op-version"), &["100000"]);
         assert_agreement(site, server);
+    }
+}
+
+/// Tests that the clients of two Lockstep versions overwrite and read each other's fragments and shards.
+fn share_dispersed_and_sharded_files(site: &Site) {
+    let (a, b) = (site.server("a"), site.server("b"));
+    change(site, b, "gluster volume set all cluster.op-version 110000");
+    change(site, a, "gluster volume create coded disperse 3 {a,b,c}:/bricks/coded force");
+    change(site, b, "gluster volume create shards replica 3 {a,b,c}:/bricks/shards force");
+    change(site, b, "gluster volume set shards features.shard on features.shard-block-size 4MB");
+    for volume in ["coded", "shards"] {
+        change(site, a, &format!("gluster volume start {volume}"));
+        for server in [a, b] {
+            await_bricks(server, volume, 3);
+            mount(server, volume);
+        }
+        // The writes overlap, and cross the border of a stripe and of a shard.
+        for (server, seek) in [(a, 4190), (b, 4192), (a, 4194)] {
+            let write = format!("printf '%3000s' {seek} | dd bs=1000 seek={seek} conv=notrunc,fsync");
+            server.run(&format!("{write} of=/srv/{volume}/file"));
+            site.on(
+                &["a", "b"],
+                &format!("{write} of=/root/{volume}; cmp /root/{volume} /srv/{volume}/file"),
+            );
+        }
+        site.on(&["a", "b"], &format!("umount /srv/{volume}"));
+        change(site, b, &format!("gluster --mode=script volume stop {volume}"));
     }
 }
 

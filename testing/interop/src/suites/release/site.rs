@@ -255,10 +255,15 @@ impl Server<'_> {
     /// Installs a certificate with the current release. The authority is created on `issuer`, and stays there.
     #[track_caller]
     pub fn install_certificate(&self, issuer: Server<'_>) {
-        let name: &str = self.name();
-        let archive: String = issuer.run(&format!(
-            "lockstep tls create /root/tls {name} > /dev/null; tar czC /root/tls {name} | base64 -w0"
-        ));
+        issuer.run(&format!("lockstep tls create /root/tls {}", self.name));
+        self.install_issued_certificate(issuer);
+    }
+
+    /// Installs the certificate that `issuer` already has for this server in /root/tls.
+    #[track_caller]
+    pub fn install_issued_certificate(&self, issuer: Server<'_>) {
+        let name = self.name();
+        let archive = issuer.run(&format!("tar czC /root/tls {name} | base64 -w0"));
         self.run(&format!(
             "echo {} | base64 -d | tar xzC /run; lockstep tls install /run/{name}",
             archive.trim()

@@ -8,6 +8,8 @@ mod cluster;
 mod drbd;
 mod gfs2;
 mod pool;
+mod tls_and_rules;
+mod volumes;
 
 use std::path::{Path, PathBuf};
 
@@ -15,8 +17,10 @@ use super::site::{Init, Server, Site};
 
 pub use cluster::{CIB_UNSUPPORTED, CLUSTER};
 pub use drbd::DRBD;
-pub use gfs2::GFS2;
+pub use gfs2::{GFS2, SHARED_GFS2};
 pub use pool::{POOL, POOL_UNSUPPORTED};
+pub use tls_and_rules::TLS_AND_RULES;
+pub use volumes::VOLUMES;
 
 /// The directory in a container of the test lab in which an upgrade test keeps the disk images and command
 /// output that the old release produced.

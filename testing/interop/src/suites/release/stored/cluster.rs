@@ -21,9 +21,9 @@ pub const CIB_UNSUPPORTED: Kind = Kind {
     check: check_unsupported,
 };
 
-const SLEEP: &str = "ocf:lockstep:anything params binfile=/bin/sleep";
+pub const SLEEP: &str = "ocf:lockstep:anything params binfile=/bin/sleep";
 
-const CONFIGURATION: &str = "cibadmin -Q | sed -n '/<configuration>/,/<.configuration>/p'";
+pub const CONFIGURATION: &str = "cibadmin -Q | sed -n '/<configuration>/,/<.configuration>/p'";
 
 /// A sed script that makes the same corrections as Lockstep makes when it reads a CIB written by release
 /// 0432d6f. That release's CIB violated Pacemaker's schema.
@@ -45,7 +45,7 @@ fn last_view(server: Server<'_>) -> u64 {
 /// Waits until exactly these test services run on a cluster node. Each service is a `sleep` process,
 /// identified by its argument.
 #[track_caller]
-fn await_services(node: Server<'_>, services: &str) {
+pub fn await_services(node: Server<'_>, services: &str) {
     node.wait_for(
         "echo \"[$(ps -C sleep -o args= | cut -d ' ' -f 2 | sort | xargs)]\"",
         &[&format!("[{services}]")],

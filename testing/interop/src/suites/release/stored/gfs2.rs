@@ -1,12 +1,19 @@
-//! A GFS2 that was mounted when its server lost power.
+//! GFS2 file systems that were mounted when their servers lost power.
 
 use std::path::Path;
 
+use super::super::cluster::SERVERS;
+use super::super::gfs2::{self, SHARED};
 use super::super::site::Site;
 use super::{FILL, Kind, assert_tree, crash, record_disk, record_tree, restore_disk};
 
 /// An upgrade test fixture: a GFS2 whose last changes are only in its journal.
 pub const GFS2: Kind = Kind { name: "gfs2", servers: &["a"], paths: "", write, check };
+
+/// An upgrade test fixture: a GFS2 of two nodes. One has recovered the other's journal, which leaves a marker in
+/// the `statfs` file, and has then lost its power too.
+pub const SHARED_GFS2: Kind =
+    Kind { name: "shared-gfs2", servers: SERVERS, paths: "", write: write_shared, check: check_shared };
 
 const DISK_MIB: u32 = 48;
 
@@ -32,4 +39,31 @@ fn check(site: &Site) {
     assert_eq!(a.run("cat /srv/gfs2/late"), "replayed\n");
     assert_tree(a, "/srv/gfs2");
     a.run("echo new > /srv/gfs2/many/new; umount /srv/gfs2; fsck.gfs2 -n /dev/xvdb1");
+}
+
+fn write_shared(site: &Site, _old: &Path) {
+    let (a, b) = (site.server("a"), site.server("b"));
+    gfs2::create(site);
+    gfs2::mount(site, a);
+    gfs2::mount(site, b);
+    a.run(&format!("cd {SHARED}; {FILL}; sync large sparse docs/note many/* ."));
+    a.power_cut();
+    b.run(&format!("cd {SHARED}; rm empty; echo replayed > late; sync late ."));
+    record_tree(b, SHARED);
+    b.power_cut();
+    a.power_on();
+    b.power_on();
+    record_disk(b);
+}
+
+fn check_shared(site: &Site) {
+    let b = site.server("b");
+    b.add_disk("/dev/xvdb", gfs2::DISK_MIB);
+    restore_disk(b);
+    let mount = format!("mkdir -p {SHARED}; mount -t gfs2 /dev/xvdb1 {SHARED} -o lockproto=lock_nolock");
+    b.prints(32, &format!("{mount},spectator 2>&1"), &["journal 1"]);
+    b.run(&mount);
+    assert_tree(b, SHARED);
+    // fsck.gfs2 finds statfs changes that were merged twice, or not at all.
+    b.run(&format!("umount {SHARED}; fsck.gfs2 -n /dev/xvdb1"));
 }

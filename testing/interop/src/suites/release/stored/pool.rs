@@ -6,7 +6,7 @@ use super::super::gluster::{self, CREATE, SERVERS, assert_agreement, await_brick
 use super::super::site::Site;
 use super::{FILL, Kind, assert_recorded, assert_tree, crash, record, record_tree};
 
-const PATHS: &str = "var/lib/glusterd bricks";
+pub const PATHS: &str = "var/lib/glusterd bricks";
 
 /// An upgrade test fixture: three servers with a replicated volume that needs healing, a distributed volume,
 /// and a stopped volume.
@@ -28,7 +28,7 @@ const UNSUPPORTED: [(&str, &str); 3] =
 
 const IDENTITY: &str = "cd /var/lib/glusterd; cat glusterd.info; sha256sum lockstep/secret; sort peers/*";
 
-const STORE: &str = "cd /var/lib/glusterd/vols; grep -r '' */info | sort";
+pub const STORE: &str = "cd /var/lib/glusterd/vols; grep -r '' */info | sort";
 
 fn write(site: &Site, _old: &Path) {
     let (a, c) = (site.server("a"), site.server("c"));
