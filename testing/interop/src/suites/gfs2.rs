@@ -95,7 +95,7 @@ const SCENARIOS: &[Scenario<Stage>] = &[
     calling("append-only-and-immutable", |s| calls::on_both(s, "protected_files")),
     calling("synchronous-flag", calls::synchronous_flag),
     calling("times", |s| calls::on_both(s, "change_times access_times open_is_no_access")),
-    calling("trim-ranges", |s| calls::on_both(s, "trim_ranges")),
+    calling("trim-ranges", calls::trim_ranges),
     calling("file-handles", calls::file_handles),
     quick("second-mount", calls::second_mount),
     scenario("power-cut-after-syncfs-on-an-old-kernel", calls::power_cut_after_syncfs),

@@ -168,7 +168,7 @@ fn system_calls(left: &mut Reusable) -> anyhow::Result<()> {
         stage.lab.inside(server, &script);
     };
     run("a", "data", "unsynced_data change_times access_times trim_ranges");
-    run("a", "bits", "set_id_after_writes set_id_after_fallocate");
+    run("a", "bits", "set_id_after_writes set_id_after_resizing");
     run("a", "flags", "protected_files");
     run("a", "handles", "save_handles");
     run("b", "handles", "open_handles");

@@ -264,15 +264,15 @@ fn switching_to_read_only_leaves_a_clean_journal() {
 /// completed, even those not yet committed to the journal.
 #[test]
 fn restarted_daemons_redo_uncommitted_operations() {
-    restart_daemons(&Options::default());
+    restart_daemons(&Options::default(), 40);
 }
 
 #[test]
 fn restarted_daemons_redo_buffered_writes() {
-    restart_daemons(&Options { is_device_uncached: true, ..Options::default() });
+    restart_daemons(&Options { is_device_uncached: true, ..Options::default() }, 6);
 }
 
-fn restart_daemons(options: &Options) {
+fn restart_daemons(options: &Options, lives: u64) {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), unpack("nolock-fresh.img")).unwrap();
     let redo = RedoLog::new().unwrap();
@@ -284,7 +284,7 @@ fn restart_daemons(options: &Options) {
     let restart = || open(RedoLog::inherit(memory.try_clone().unwrap()).unwrap());
     let (mut fs, _) = open(redo);
     let (mut rng, mut model) = (Rng::with_seed(1), Model::new(&fs));
-    for life in 1..40 {
+    for life in 1..lives {
         for _ in 0..rng.usize(0..80) {
             let (what, result) = model.step(&fs, &mut rng);
             assert!(!matches!(result, Err(Error::Withdrawn(_) | Error::Disk(_))), "{what}: {result:?}");

@@ -201,8 +201,6 @@ def set_id_after_writes():
         "write": lambda name: os.write(os.open(name, os.O_WRONLY), b"x"),
         "direct": lambda name: os.write(os.open(name, os.O_WRONLY | os.O_DIRECT), mmap.mmap(-1, PAGE)),
         "copy": lambda name: os.copy_file_range(os.open("source", os.O_RDONLY), os.open(name, os.O_RDWR), 3),
-        "truncate": lambda name: os.truncate(name, 1),
-        "open": lambda name: os.open(name, os.O_WRONLY | os.O_TRUNC),
     })
     os.mkfifo("fifo")
     for name in "write", "fifo":
@@ -211,8 +209,10 @@ def set_id_after_writes():
         assert os.stat(name).st_mode & 0o7777 == 0o777, name
 
 
-def set_id_after_fallocate():
+def set_id_after_resizing():
     clears_set_id({
+        "truncate": lambda name: os.truncate(name, 1),
+        "open": lambda name: os.open(name, os.O_WRONLY | os.O_TRUNC),
         "allocate": lambda name: fallocate(os.open(name, os.O_WRONLY), 0, 0, 4 * PAGE),
         "punch": lambda name: fallocate(os.open(name, os.O_WRONLY), 3, 0, PAGE),
     })

@@ -27,10 +27,15 @@ pub fn on_both(stage: &mut Stage, checks: &str) -> anyhow::Result<()> {
     Implementation::ALL.into_iter().try_for_each(|one| run(stage, one, "rw", &format!("{PYTHON} {checks}")))
 }
 
-/// The kernel's GFS2 keeps the bits after fallocate(2), unlike other file systems.
+/// The GFS2 of Linux 6.1 keeps the bits after truncate(2) and fallocate(2), unlike other file systems.
 pub fn set_id_bits(stage: &mut Stage) -> anyhow::Result<()> {
     on_both(stage, "set_id_after_writes")?;
-    run(stage, Implementation::Ours, "rw", &format!("{PYTHON} set_id_after_fallocate"))
+    run(stage, Implementation::Ours, "rw", &format!("{PYTHON} set_id_after_resizing"))
+}
+
+/// The disks of User Mode Linux cannot discard, so the kernel's GFS2 refuses every range.
+pub fn trim_ranges(stage: &mut Stage) -> anyhow::Result<()> {
+    run(stage, Implementation::Ours, "rw", &format!("{PYTHON} trim_ranges"))
 }
 
 pub fn full_quota(stage: &mut Stage) -> anyhow::Result<()> {
