@@ -4,7 +4,7 @@ use super::pool::Shape;
 use super::programs::Program::{self, Appender, Chmod, Close, Cp, Fcntl, Flock, Fsync, Git, Image};
 use super::programs::Program::{OpenCopy, Queue, Rename, Rsync, Sqlite, Syncfs, SyncfsData, Tar};
 use super::verdict::Finding;
-use super::volume::Change::{AddReplicas, AddSet, RemoveReplica, RemoveSet, Replace, Reset};
+use super::volume::Change::{AddReplicas, AddSet, RemoveReplicas, RemoveSet, Replace, Reset};
 use super::volume::Fault::{Change, ClientOutage, ClientPowerCut, FrozenBrick, FrozenClient, FullDisk};
 use super::volume::Fault::{PoolPowerCut, ServerOutage, ServerPowerCut};
 use super::{Trial, gfs2, shared_limits, volume};
@@ -115,8 +115,9 @@ pub const DAYS: &[Day] = &[
     volume("replica-1-to-2", Change(AddReplicas("replica 2", 1)), MIXED, ONE_BRICK),
     quick(volume("replica-1-to-arbiter", Change(AddReplicas(ARBITER.kind, 2)), WRITERS, ONE_BRICK)),
     volume("replica-2-to-3", Change(AddReplicas("replica 3", 1)), MIXED, REPLICA_2),
-    volume("replica-3-to-2", Change(RemoveReplica), MIXED, REPLICA_3),
-    volume("replica-2-to-1", Change(RemoveReplica), MIXED, REPLICA_2),
+    volume("replica-3-to-2", Change(RemoveReplicas(1)), MIXED, REPLICA_3),
+    volume("replica-3-to-1", Change(RemoveReplicas(2)), MIXED, REPLICA_3),
+    volume("replica-2-to-1", Change(RemoveReplicas(1)), MIXED, REPLICA_2),
     quick(gfs2("gfs2-copy-of-open-file", gfs2::Fault::None, &[OpenCopy])),
     gfs2("gfs2-full-disk-writers", gfs2::Fault::FullDisk, WRITERS),
     gfs2("gfs2-full-disk-copies", gfs2::Fault::FullDisk, &[Tar, Cp, Close]),

@@ -59,8 +59,8 @@ pub enum Change {
     Reset,
     /// `add-brick` to the only set, with these words for the new count and this many new bricks.
     AddReplicas(&'static str, usize),
-    /// `remove-brick` of one replica of the only set.
-    RemoveReplica,
+    /// `remove-brick` of this many replicas of the only set.
+    RemoveReplicas(usize),
 }
 
 impl Fault {
@@ -184,8 +184,9 @@ fn change_bricks(
             pool.volume(&format!("add-brick v {kind} {} force", pool.bricks(count..count + more)))?;
             pool.await_bricks(count + more)
         }
-        Change::RemoveReplica => {
-            pool.volume(&format!("remove-brick v replica {} {old} force", count - 1)).map(drop)
+        Change::RemoveReplicas(fewer) => {
+            let removed = pool.bricks((victim..victim + fewer).map(|brick| brick % count));
+            pool.volume(&format!("remove-brick v replica {} {removed} force", count - fewer)).map(drop)
         }
     }
 }
