@@ -161,7 +161,7 @@ pub fn missed_rename(trial: &Trial<'_>) -> anyhow::Result<Finding> {
     let write = |text| format!("echo {text} | dd of=$top/spool/new conv=fsync status=none");
     worker.run(&format!("mkdir $top/spool; {}", write("first")))?;
     pool.server_of(0).run("mount -o remount,abort /srv")?;
-    worker.run(&format!("mv $top/spool/new $top/spool/1; sync $top/spool; {} || true", write("second")))?;
+    worker.run(&format!("mv $top/spool/new $top/spool/1; {} || true", write("second")))?;
     Ok(match pool.server_of(1).run(&format!("cat {}/spool/1", Pool::path(1)))?.trim() {
         "first" => Finding::Intact("the renamed file has its own content".to_owned()),
         other => Finding::Damage(format!("the synced and renamed first file contains {other:?}")),
