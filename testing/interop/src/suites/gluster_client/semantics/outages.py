@@ -57,15 +57,21 @@ def outage_creates():
         sh(f'rm -r {there(made)}')
 
 def outage_creates_like_the_original():
-    """GlusterFS's client makes the same names. Its listing, unlike ours, hides the outage."""
+    """GlusterFS's client makes the same names, and also overlooks a file whose link file is lost. Its listing, unlike ours,
+    hides the outage."""
     for kind, place in each_volume(['distributed']):
         kept, spare, names = prepare_outage(kind, place)
-        real = Path('/mnt/real')
+        source = next(path for n in range(99) if hashes_to_last(kind, path := place / f'source{n}'))
+        unlinked = next(path for n in range(99) if not hashes_to_last(kind, path := place / f'unlinked{n}'))
+        source.touch(), source.rename(unlinked)
+        sh(f'umount {place}; find {" ".join(brick_paths(kind))} -maxdepth 1 -name {unlinked.name} -perm 1000 -delete')
+        place, real = mount_volume(kind), Path('/mnt/real')
         sh(f'mkdir {real}; glusterfs -s {SERVER} --volfile-id {kind} {real}')
         there = lambda path: real / path.relative_to(place)
         kill_bricks(kind, last_subvolume(kind), place)
         found = create_all(there(kept), list(map(there, spare)), [(maker, there(path), _) for maker, path, _ in names])
         for (_, path, is_down), outcome in zip(names, found): assert (outcome is None) != is_down, (path, outcome)
+        assert error(os.stat, unlinked) == error(os.stat, there(unlinked)) == errno.ENOENT
         assert error(os.listdir, real / 'old') is None and error(os.listdir, place / 'old') == errno.ENOTCONN
 
 def read_names(entries):
@@ -99,7 +105,7 @@ def outage_listings():
         assert set(os.listdir(place / 'd')) == names
 
 def listings_outlast_bricks():
-    """A listing that is under way returns each name once if a replica dies, or a brick restarts."""
+    """A listing that is under way returns each name once if a replica dies, the bricks restart, or one is removed."""
     for kind, place in each_volume(['replicated']):
         names = fill(place / 'd', 1000)
         uncached = mount_volume(kind, '-uncached', 'cache-size=0')
@@ -111,4 +117,14 @@ def listings_outlast_bricks():
             rest, failure = read_names(listing)
             assert (sorted([first] + rest), failure) == (sorted(names), None), (victims, len(rest), failure)
             restart_bricks(kind, uncached)
+    for kind, place in each_volume(['distributed']):
+        names = fill(place / 'd', 300)
+        listing = os.scandir(place / 'd')
+        first = next(listing).name
+        remove = lambda verb: volume(f'remove-brick {kind} {SERVER}:{brick_paths(kind)[-1]} {verb}')
+        remove('start')
+        until(lambda: 'completed' in remove('status'), 300)
+        remove('commit')
+        rest, failure = read_names(listing)
+        assert (sorted([first] + rest), failure) == (sorted(names), None), (len(rest), failure)
 
