@@ -176,7 +176,8 @@ impl Resource {
 
     /// Starts the resync of the added space after both nodes have grown. The Primary is the source.
     pub(crate) fn resync_after_growth(&mut self, volume: u16) {
-        let Some(state) = self.devices.get(&volume).map(|d| d.state()) else { return };
+        let Some(device) = self.devices.get_mut(&volume) else { return };
+        let state = device.state();
         self.ctx.info("Resync of new storage after online grow");
         let is_source = if state.role == state.peer {
             self.connection.sockets.resolves_conflicts()
@@ -186,6 +187,7 @@ impl Resource {
         if is_source {
             self.begin_resync(volume, C::SyncSource);
         } else {
+            device.resync_setup.await_growth_resync(state.disk);
             self.transition(volume, State { conn: C::WFSyncUUID, ..state });
         }
     }

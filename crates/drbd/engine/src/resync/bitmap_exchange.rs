@@ -78,6 +78,7 @@ impl Resource {
             disk.uuids.0[1] = 0;
             disk.mark_dirty();
         }
+        device.resync_setup.sync_uuid_adopted();
         self.begin_resync(volume, C::SyncTarget);
     }
 

@@ -42,6 +42,8 @@ pub struct ResyncSetup {
     attempt: Option<Tag>,
     /// This node has agreed to become the target of a full resync that has not started yet.
     is_invalidated: bool,
+    /// This node waits for the sync UUID of a resync that covers only the space that a resize has added.
+    lacks_only_new_space: bool,
     /// The local bitmap marks every block that the local disk lacks.
     is_bitmap_complete: bool,
 }
@@ -64,6 +66,7 @@ impl ResyncSetup {
         } else if ns.disk != D::Inconsistent || ns.conn != C::Connected {
             self.is_bitmap_complete = false;
         }
+        self.lacks_only_new_space &= ns.conn == C::WFSyncUUID && ns.disk > D::Inconsistent;
         if os.conn != ns.conn {
             self.cancel_start();
         }
@@ -93,6 +96,25 @@ impl ResyncSetup {
             return State { disk: next.disk.min(D::Inconsistent), ..next };
         }
         self.is_invalidated |= next.conn == C::StartingSyncT;
+        next
+    }
+
+    /// Records that this node, whose disk is in the state `disk`, becomes the target for newly added space.
+    pub fn await_growth_resync(&mut self, disk: D) {
+        self.lacks_only_new_space = disk == D::UpToDate;
+    }
+
+    /// Records that the source's sync UUID has replaced the current one.
+    pub fn sync_uuid_adopted(&mut self) {
+        self.lacks_only_new_space = false;
+    }
+
+    /// Returns `next`, with an UpToDate disk if the source has lost its own before the resync of added space has
+    /// begun. The source still counts on this disk, and completes writes that no other has.
+    pub fn resolve_aborted_growth(&self, next: State) -> State {
+        if self.lacks_only_new_space && next.pdsk <= D::Failed {
+            return State { conn: C::Connected, disk: D::UpToDate, ..next };
+        }
         next
     }
 

@@ -262,7 +262,7 @@ impl Resource {
             self.new_current_generation(volume);
             return self.lose_connection(C::ProtocolError);
         }
-        let ns = State::sanitized(ns);
+        let ns = State::sanitized(device.resync_setup.resolve_aborted_growth(ns));
         if os.conn < C::Connected && ns.conn >= C::Connected {
             let primaries = self.primaries();
             if let Err(error_code) = os.check(ns, primaries, true) {

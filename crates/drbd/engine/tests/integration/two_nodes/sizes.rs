@@ -2,7 +2,7 @@
 
 use drbd_api::admin::{DiskOptions, ResizeParams};
 use drbd_engine::event::{
-    AdminCommand, CommandId, Event, IoRequest, IoRequestId, MetaBlock, MetaStep, Payload,
+    AdminCommand, CommandId, Event, FoundDisk, IoRequest, IoRequestId, MetaBlock, MetaStep, Payload,
 };
 use drbd_format::bitmap::Bitmap;
 use drbd_format::meta::{DiskSizes, Layout, MetaFlags};
@@ -208,14 +208,19 @@ fn attaching_while_the_peer_shrinks() -> Pair {
     for _ in 0..3 {
         submit(&mut pair, IoRequest::Write { range: SectorRange::new(8, 8), fua: false });
     }
-    let mut disk = fresh_disk(SMALL);
-    disk.bitmap = Bitmap::of_device(usable(SMALL));
-    disk.superblock.la_size_sectors = usable(SMALL);
-    disk.superblock.uuids = uuids;
-    disk.superblock.flags = MetaFlags::CONSISTENT.with(MetaFlags::WAS_UP_TO_DATE);
-    pair.attach_disk(0, disk);
+    pair.attach_disk(0, used_disk(uuids, usable(SMALL)));
     pair.sent.clear();
     pair
+}
+
+/// Returns an UpToDate disk that was last part of a device of `sectors` sectors.
+fn used_disk(uuids: [u64; 4], sectors: u64) -> Box<FoundDisk> {
+    let mut disk = fresh_disk(SMALL);
+    disk.bitmap = Bitmap::of_device(sectors);
+    disk.superblock.la_size_sectors = sectors;
+    disk.superblock.uuids = uuids;
+    disk.superblock.flags = MetaFlags::CONSISTENT.with(MetaFlags::WAS_UP_TO_DATE);
+    disk
 }
 
 fn submit(pair: &mut Pair, op: IoRequest) {
@@ -264,6 +269,19 @@ fn a_waiting_write_fails_if_a_shrink_has_removed_its_range() {
     pair.completed.sort();
     assert_eq!(pair.completed.iter().map(|(_, is_ok)| *is_ok).collect::<Vec<_>>(), [true, false]);
     assert_eq!(pair.state(0), IN_SYNC);
+}
+
+/// The target has every write, and maybe some that have failed on the source's disk.
+#[test]
+fn a_growing_target_stays_up_to_date_if_the_sources_disk_fails_before_the_resync() {
+    let mut pair = Pair::in_sync(1);
+    (0..2).for_each(|n| pair.disk_is(n, LARGE));
+    pair.command(0, resize(PLAIN));
+    pair.until_holds(|pair| pair.state(1).0 == C::WFSyncUUID);
+    pair.command(0, AdminCommand::ForceDetach { volume: 0 });
+    settle(&mut pair);
+    assert_eq!(pair.state(0), (C::Connected, D::Diskless, D::UpToDate));
+    assert_eq!(pair.state(1), (C::Connected, D::UpToDate, D::Diskless));
 }
 
 #[test]
