@@ -3,6 +3,7 @@
 
 mod after_split_brain;
 mod checksums;
+mod completion;
 mod conflicts;
 mod congestion;
 mod fencing;
@@ -262,6 +263,24 @@ const SCENARIOS: &[Scenario<Testbed>] = &[
     scenario("after-sb-0pri-ours", |t| after_split_brain::policies(t, OURS, NO_PRIMARY)),
     scenario("after-sb-1pri-ours", |t| after_split_brain::policies(t, OURS, ONE_PRIMARY)),
     scenario("after-sb-2pri-ours", |t| after_split_brain::policies(t, OURS, TWO_PRIMARIES)),
+    scenario("requests-wait-kernels", |t| completion::what_requests_wait_for(t, Implementation::Kernel)),
+    scenario("requests-wait-ours", |t| completion::what_requests_wait_for(t, Implementation::Ours)),
+    scenario("inconsistent-primary-cut-off-kernels", |t| {
+        completion::inconsistent_primary_is_cut_off(t, Implementation::Kernel)
+    }),
+    scenario("inconsistent-primary-cut-off-ours", |t| {
+        completion::inconsistent_primary_is_cut_off(t, Implementation::Ours)
+    }),
+    scenario("only-current-disk-fails-kernels", |t| {
+        io_errors::only_current_disk_fails(t, Implementation::Kernel)
+    }),
+    scenario("only-current-disk-fails-ours", |t| io_errors::only_current_disk_fails(t, Implementation::Ours)),
+    scenario("after-sb-interrupted-kernels", |t| {
+        after_split_brain::interrupted_recovery(t, Implementation::Kernel)
+    }),
+    scenario("after-sb-interrupted-ours", |t| {
+        after_split_brain::interrupted_recovery(t, Implementation::Ours)
+    }),
     scenario("histories-meet", |t| split_brain::common_history_only(t, MIXED)),
     scenario("resync-paused-by-kernel", |t| resync_commands::paused(t, Host::First)),
     scenario("resync-paused-by-us", |t| resync_commands::paused(t, Host::Second)),

@@ -2,6 +2,7 @@
 
 use anyhow::{Context, ensure};
 
+use super::handlers;
 use super::setup::in_sync;
 use super::testbed::{Implementation, PairNode, Testbed};
 use crate::drbd_node::{DrbdNode, STATE};
@@ -140,6 +141,35 @@ pub fn policies(
     }
     ensure!(wrong.is_empty(), "{} of {} cases:\n{}", wrong.len(), cases.len(), wrong.join("\n"));
     table.finish(nodes)
+}
+
+/// How often [`interrupted_recovery`] tries again. A tie is broken by the order in which the sockets connect.
+const RECONNECTS_MAX: usize = 16;
+
+/// Checks that a recovery by `discard-least-changes` can end with the other victim if it is interrupted before the
+/// resync starts. The nodes have merged their bitmaps by then, so the next handshake finds a tie.
+pub fn interrupted_recovery(table: &mut Testbed, implementation: Implementation) -> anyhow::Result<()> {
+    let case = case("after-sb-0pri discard-least-changes;", NEITHER, Wins(Second));
+    let config = ResourceConfig { net: case.net, ..ResourceConfig::TUTORIAL };
+    let mut nodes = in_sync(table, [implementation; 2], &config, First)?;
+    nodes[0].run("drbdadm secondary r0")?;
+    let before = cause_split_brain(table, &mut nodes, &case, 0)?;
+    // The node with more changes breaks off whenever it has won.
+    handlers::add(&mut nodes[1], &[("before-resync-source", "echo >>/run/won; exit 1")])?;
+    nodes[1].run("rm -f /run/won")?;
+    for first in [0, 1].into_iter().cycle().take(RECONNECTS_MAX) {
+        nodes[first].run("drbdadm connect r0")?;
+        nodes[1 - first].run("drbdadm connect r0")?;
+        let state = nodes[1].run(&format!("{STATE}\n{SETTLE}"))?;
+        if state.starts_with("Connected") {
+            nodes[1].run("[ -e /run/won ]").context("the node with fewer changes has won at once")?;
+            nodes.iter_mut().try_for_each(DrbdNode::await_in_sync)?;
+            ensure!(contested_block(table, Second)? == before[0], "the first victim's data is not kept");
+            return table.finish(nodes);
+        }
+        on_both(&mut nodes, |_| format!("is_alone || drbdadm disconnect r0; {AWAIT_ALONE}"))?;
+    }
+    anyhow::bail!("the policy has chosen the same victim {RECONNECTS_MAX} times")
 }
 
 impl std::fmt::Display for Case {

@@ -2,6 +2,7 @@
 
 use anyhow::ensure;
 
+use super::completion::invalidate_without_resync;
 use super::setup::{UP, seat_of};
 use super::testbed::{Implementation, PairNode, Testbed};
 use super::verify::counter;
@@ -30,16 +31,19 @@ const LOSE_DISK: &str = "losetup -d $(cat /run/thin.loop); umount /run/thin; rm 
 const WRITE: &str = "dd if=/dev/urandom of=/dev/drbd0 bs=4k count=4 seek=5000 oflag=direct 2>/dev/null";
 const WRITTEN_KIB: u64 = 16;
 
+const fn disk_options(disk: &'static str) -> ResourceConfig {
+    ResourceConfig { disk, ..ResourceConfig::TUTORIAL }
+}
+
 /// Returns a pair of test nodes that skipped its initial sync. The node `failing` has a sparse disk, on which
 /// writes can be made to fail.
 fn on_thin_disk(
     table: &mut Testbed,
     implementations: [Implementation; 2],
-    disk: &'static str,
+    config: ResourceConfig,
     primary: Host,
     failing: Host,
 ) -> anyhow::Result<[PairNode; 2]> {
-    let config = ResourceConfig { disk, ..ResourceConfig::TUTORIAL };
     let mut nodes = [
         table.start_node(Host::First, implementations[0], &config)?,
         table.start_node(Host::Second, implementations[1], &config)?,
@@ -104,7 +108,8 @@ pub fn passed_on(
     primary: Host,
     failing: Host,
 ) -> anyhow::Result<()> {
-    let mut nodes = on_thin_disk(table, implementations, "on-io-error pass_on;", primary, failing)?;
+    let mut nodes =
+        on_thin_disk(table, implementations, disk_options("on-io-error pass_on;"), primary, failing)?;
     nodes[failing as usize].run(FILL)?;
     let node = &mut nodes[primary as usize];
     node.run(WRITE)?;
@@ -134,7 +139,8 @@ pub fn detached(
     primary: Host,
     failing: Host,
 ) -> anyhow::Result<()> {
-    let mut nodes = on_thin_disk(table, implementations, "on-io-error detach;", primary, failing)?;
+    let mut nodes =
+        on_thin_disk(table, implementations, disk_options("on-io-error detach;"), primary, failing)?;
     nodes[failing as usize].run(FILL)?;
     nodes[primary as usize].run(WRITE)?;
     await_disk_state(&mut nodes, failing, primary, "Diskless")?;
@@ -175,4 +181,23 @@ pub fn detach_needs_consent(table: &mut Testbed, requester: Implementation) -> a
     }
     nodes[seat.other() as usize].run("drbdadm secondary r0")?;
     table.finish(nodes)
+}
+
+/// Checks what becomes of a write of an Inconsistent Primary that the peer receives and fails to store: with
+/// protocol B it succeeds although no UpToDate disk has it. With protocol C only Lockstep fails it.
+pub fn only_current_disk_fails(table: &mut Testbed, implementation: Implementation) -> anyhow::Result<()> {
+    for (protocol, status) in [('B', 0), ('C', i32::from(implementation == Implementation::Ours))] {
+        let config = ResourceConfig { protocol, ..disk_options("on-io-error detach;") };
+        let [mut primary, mut peer] =
+            on_thin_disk(table, [implementation; 2], config, Host::First, Host::Second)?;
+        invalidate_without_resync(&mut primary)?;
+        peer.run(FILL)?;
+        primary.refused("dd if=/dev/urandom of=/dev/drbd0 bs=4k count=1 seek=5000 oflag=direct", status)?;
+        peer.await_state("* Diskless/*")?;
+        peer.run("cmp -n 4096 -i $((5000 * 4096)):0 /run/thin/disk.img /dev/zero")?;
+        primary.await_state("* Primary/* Inconsistent/*")?;
+        primary.run("drbdadm down r0")?;
+        peer.run(&format!("drbdadm down r0; {LOSE_DISK}"))?;
+    }
+    Ok(())
 }

@@ -62,7 +62,7 @@ pub enum Loss {
 }
 
 /// Starts or stops dropping a node's outgoing frames, by giving its peer a wrong MAC address.
-fn set_mute(nodes: &mut [PairNode; 2], mute: Host, is_mute: bool) -> anyhow::Result<()> {
+pub fn set_mute(nodes: &mut [PairNode; 2], mute: Host, is_mute: bool) -> anyhow::Result<()> {
     let address = mute.other().address();
     let node = &mut nodes[mute as usize];
     let card = node.run("ip -o -4 addr show to 172.16.16.0/24 | awk '{ print $2; exit }'")?;

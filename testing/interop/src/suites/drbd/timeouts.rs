@@ -66,9 +66,13 @@ pub fn connect_times(table: &mut Testbed) -> anyhow::Result<()> {
 
 /// A shell command that creates a disk on a file system that can be frozen, which makes writes hang without
 /// failing.
-const PUT_FREEZABLE_DISK: &str = "set -e\n\
+pub const PUT_FREEZABLE_DISK: &str = "set -e\n\
      truncate -s 80M /run/cold.img; mkfs.ext4 -q -F /run/cold.img; mkdir -p /run/cold; mount -o loop /run/cold.img /run/cold\n\
      truncate -s 48M /run/cold/disk.img; losetup --find --show /run/cold/disk.img >/run/cold.loop";
+
+/// A shell command that undoes [`PUT_FREEZABLE_DISK`].
+pub const REMOVE_FREEZABLE_DISK: &str =
+    "losetup -d $(cat /run/cold.loop); umount /run/cold; rm -f /run/cold.loop /run/cold.img";
 
 /// Checks that a Secondary that answers pings but not writes is dropped after `ko-count` times `timeout`, and
 /// is resynced when its disk recovers.
@@ -111,7 +115,6 @@ pub fn secondary_hangs(table: &mut Testbed, hanging: Implementation) -> anyhow::
     for side in &mut nodes {
         side.run("drbdadm down r0")?;
     }
-    nodes[seat as usize]
-        .run("losetup -d $(cat /run/cold.loop); umount /run/cold; rm -f /run/cold.loop /run/cold.img")?;
+    nodes[seat as usize].run(REMOVE_FREEZABLE_DISK)?;
     Ok(())
 }
