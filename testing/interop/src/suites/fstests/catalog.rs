@@ -5,11 +5,13 @@ use std::path::Path;
 
 use anyhow::{Context, ensure};
 
-/// Texts by which a test shows that it changes or reads state of the whole kernel.
+/// Texts by which a test shows that it uses state of the whole kernel, or does what a container may not.
 const KERNEL_STATE: &[&str] = &[
     "drop_caches",
     "open_by_handle",
     "sysctl",
+    "/proc/locks",
+    "ulimit -f",
     "> /proc/sys",
     "swapon",
     "_require_scratch_swapfile",

@@ -20,6 +20,7 @@ const GFS2_LIMITS: &[Limit] = &[
         failed: &[],
         explanation: "FUSE does not pass on FIFREEZE",
     },
+    Limit { declined: &[], failed: &["424"], explanation: "FUSE does not report attributes to statx(2)" },
 ];
 
 /// Returns the limit that explains Lockstep's outcome of a test.
