@@ -92,6 +92,7 @@ pub use health::LANDFILL_INTERVAL;
 pub use leases::{CompoundError, TICK};
 pub use locks::{ClientId, Locks, PendingReply};
 pub use mandatory::MandatoryPolicy;
+pub use parked::UNLINK_DIRECTORY;
 pub use payload::Payload;
 pub use policy::{Modes, Policy};
 pub use quota::{QuotaPolicy, QuotaReport};

@@ -330,6 +330,17 @@ impl FileSystem {
         self.volume.release_eager_lock(handle).await;
     }
 
+    /// Prepares for a change of bricks, while no operation runs: leaves nothing buffered and no transaction open, and
+    /// nothing open or locked on only some bricks. [`Self::resume_buffering`] undoes the first.
+    pub async fn quiesce(&self) {
+        self.stop_buffering().await;
+        for handle in self.volume.open_files() {
+            self.release_eager_lock(&handle).await;
+        }
+        self.volume.spread_open_files().await;
+        self.volume.release_eager_locks().await;
+    }
+
     /// Closes an open file on the bricks.
     pub async fn release(&self, handle: &Handle) {
         self.deferral.close(handle).await;

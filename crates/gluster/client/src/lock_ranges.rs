@@ -1,6 +1,12 @@
-//! Arithmetic on the byte ranges of POSIX locks.
+//! Arithmetic on the byte ranges of POSIX locks, and the timing of their recovery.
+
+use std::time::Duration;
 
 use gluster_format::fop::{LockKind, LockRange};
+
+/// How often a held lock is requested from a brick that lacks it. A contender may have it there until the next brick refuses.
+pub const RETAKE_ATTEMPTS: u32 = 10;
+pub const RETAKE_PAUSE: Duration = Duration::from_millis(20);
 
 /// The offset after a range's last byte.
 fn end(range: &LockRange<'_>) -> u64 {

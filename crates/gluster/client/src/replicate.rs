@@ -39,7 +39,7 @@ use crate::transport::Transport;
 pub(crate) use changelog::TransactionType;
 pub(crate) use data_transaction::BEFORE_POST_OP;
 pub(crate) use eager_lock::EagerLock;
-pub(crate) use heal::ANONYMOUS_INODE_DIR_PREFIX;
+pub(crate) use heal::{ANONYMOUS_INODE_DIR_PREFIX, Absence};
 pub use heal::{CrawlStats, HealEntry, HealStatus, Resolution, ResolveError};
 pub(crate) use lock::{HeldLocks, Lock, METADATA_START};
 pub(crate) use lookup::{Loc, LookupResult, is_link};
@@ -219,7 +219,7 @@ impl Replicate {
 
     /// Whether `members` intersect every quorum, so that at least one of them has seen each acknowledged
     /// change.
-    fn intersects_every_quorum(&self, members: BrickSet) -> bool {
+    pub fn intersects_every_quorum(&self, members: BrickSet) -> bool {
         let (twice, all) = (2 * members.len(), self.replica_count());
         2 * self.quorum_count() > all && (twice > all || twice == all && members.contains(0))
     }

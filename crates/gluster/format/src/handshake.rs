@@ -11,6 +11,10 @@ use crate::{Gfid, Malformed};
 /// `GF_GETSPEC_FLAG_SERVERS_LIST`: the client also requests the list of other volfile servers.
 pub const GETSPEC_SERVERS_LIST: u32 = 1;
 
+/// Lockstep's GETSPEC key for the pause of mounts during a change of bricks. A mount that can pause sends 0, or 1 once it
+/// has paused. The reply has the key while `glusterd` wants the mount to pause.
+pub const PAUSE_KEY: &str = "lockstep.pause";
+
 /// SETVOLUME key for a subdirectory mount: the path that the root gfid stands for on this connection.
 pub const SUBDIRECTORY_KEY: &str = "subdir-mount";
 

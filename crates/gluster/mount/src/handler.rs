@@ -6,6 +6,7 @@ mod commands;
 mod credentials;
 mod files;
 mod gfid_access;
+mod graph_switch;
 mod hold;
 mod introspection;
 mod listing;
@@ -23,9 +24,8 @@ mod xattrs;
 
 use std::os::unix::ffi::OsStrExt;
 use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use async_lock::{RwLock, RwLockReadGuard};
 use fuse::abi::{AttrOut, InitFlags, OpenOut};
@@ -46,6 +46,7 @@ use crate::nodes::{HandleTable, Nodes};
 use crate::options::MountRequest;
 use crate::sync::locked;
 use closing::Closing;
+pub use graph_switch::Pause;
 use hold::Hold;
 use introspection::Introspection;
 use locks::{LockRecords, Waiters};
@@ -123,8 +124,8 @@ pub struct Handler {
     reclaiming: async_lock::Mutex<Vec<Arc<WriteFailure>>>,
     /// Serializes the migrations that applications ask for.
     migrating: async_lock::Mutex<()>,
-    /// Every running FUSE request holds this lock shared. A daemon upgrade takes it exclusively, to wait for
-    /// them.
+    /// Every running FUSE request holds this lock shared. A daemon upgrade and a [`Pause`] take it
+    /// exclusively.
     serving: RwLock<()>,
     /// The kernel can resend unanswered FUSE requests to a restarted daemon.
     can_restart: bool,
@@ -199,38 +200,6 @@ impl Handler {
         self.current.read().await
     }
 
-    /// Switches to a new graph, and carries over the inodes and files that the kernel has open.
-    pub async fn switch_graph(&self, volume: &Arc<FileSystem>) {
-        // Files that are open in one graph would not see what the other has buffered.
-        self.volume().await.stop_buffering().await;
-        volume.stop_buffering().await;
-        let mut current = self.current.write().await;
-        let before = std::mem::replace(&mut *current, Arc::clone(volume));
-        self.is_distributed.store(volume.is_distributed(), Relaxed);
-        self.shrinking.note_graph_switch(Instant::now());
-        self.nodes.switch_graph(|inode| volume.adopt(&before, inode));
-        drop(current);
-        for (number, file) in self.files.entries() {
-            if Arc::ptr_eq(&file.volume, volume) {
-                continue;
-            }
-            match volume.adopt_open(&file.volume, &file.handle).await {
-                Ok(handle) => {
-                    self.files.replace(number, Open { volume: Arc::clone(volume), handle });
-                    // No new write starts in the old graph, so release its eager lock.
-                    file.volume.release_eager_lock(&file.handle).await;
-                }
-                Err(why) => tracing::warn!(
-                    ?why,
-                    "cannot move an open file to the new graph; it keeps using its old bricks"
-                ),
-            }
-        }
-        if self.files.entries().iter().all(|(_, file)| Arc::ptr_eq(&file.volume, volume)) {
-            volume.resume_buffering();
-        }
-    }
-
     async fn inode(&self, volume: &FileSystem, node: u64) -> Result<Arc<Inode>, Errno> {
         let resolve = async |gfid: Gfid| match gfid {
             ROOT => volume.root(&Caller::default()).await.map(|(root, _)| root),
@@ -264,14 +233,19 @@ impl Handler {
             let outcome: Outcome = Box::pin(self.run_command(&request)).await;
             return call.answer(outcome);
         }
-        let (serving, pending) = (self.serving.read().await, PendingReply::new());
+        if matches!(request.operation, Operation::Fsync(_)) {
+            Box::pin(self.await_commit()).await;
+        }
+        let (mut admission, pending) = (self.admit().await, PendingReply::new());
         let mut outcome = match request.operation {
-            Operation::Read(&read) => return self.read(call, &read, &pending).await,
-            Operation::Setlkw(args) => Box::pin(self.lock_or_wait(&request, args, serving)).await,
+            Operation::Read(&read) => return self.read(call, &read, &pending, &mut admission).await,
+            Operation::Setlkw(args) => Box::pin(self.lock_or_wait(&request, args, &mut admission)).await,
             _ if request.unique.is_resent() => Box::pin(self.answer_resent(&request, &pending)).await,
             _ => self.dispatch(&request, &pending).await,
         };
-        while matches!(outcome, Err(Errno::NOTCONN)) && Box::pin(self.pause_for_retry(&request)).await {
+        while matches!(outcome, Err(Errno::NOTCONN))
+            && Box::pin(self.pause_for_retry(&request, &mut admission)).await
+        {
             outcome = Box::pin(self.dispatch(&request, &pending)).await;
         }
         if let (Err(Errno::NOENT), Operation::Open(_) | Operation::Readlink | Operation::Getattr(_)) =

@@ -6,10 +6,10 @@ use std::io;
 use std::time::Duration;
 
 use gluster_format::dict::{Dict, Value};
-use gluster_format::handshake::{GetSpec, GetSpecReply};
+use gluster_format::handshake::{GetSpec, GetSpecReply, PAUSE_KEY};
 use gluster_format::program::{HANDSHAKE, Handshake};
 use gluster_format::xdr::{Reader, Xdr};
-use gluster_rpc::client::{call, protocol_error, receive};
+use gluster_rpc::client::{call_among_callbacks, protocol_error, receive};
 use mount_options::glusterfs::Family;
 
 use crate::tcp::{IO_TIMEOUT, MANAGEMENT_TLS_ADVICE, connect_glusterd, with_tls_advice};
@@ -24,6 +24,9 @@ const OP_VERSIONS: (i64, i64) = (1, gluster_conf::options::OP_VERSION_11 as i64)
 /// The volfile is fetched again after this long without a notification, because a silent server may be dead.
 const REFETCH_INTERVAL: Duration = Duration::from_secs(60);
 
+/// How often a paused mount asks whether it may continue, in case `glusterd` does not notify it.
+const PAUSE_POLL: Duration = Duration::from_secs(1);
+
 /// The delay between attempts to reach a volfile server.
 const RETRY: Duration = Duration::from_secs(1);
 
@@ -35,12 +38,35 @@ pub struct Specification {
     /// The volfile.
     pub text: String,
     peers: String,
+    /// `glusterd` is changing the volume's bricks, and wants the mount to pause.
+    wants_pause: bool,
+    /// A notification has overtaken the reply.
+    is_outdated: bool,
+}
+
+/// A mount, as [`watch`] drives it.
+pub trait Follower {
+    type Error: Error;
+    /// Applications' requests wait until this is dropped.
+    type Pause<'a>
+    where
+        Self: 'a;
+
+    fn pause(&self) -> Self::Pause<'_>;
+
+    /// Switches the paused mount to a new volfile.
+    ///
+    /// # Errors
+    /// If the mount cannot serve that volfile.
+    fn apply(&self, text: &str) -> Result<(), Self::Error>;
 }
 
 /// A connection to `glusterd`, on which it serves volfiles and announces their changes.
 pub struct Server {
     host: String,
     stream: tls::Stream,
+    /// A notification has arrived during the last call.
+    is_notified: bool,
 }
 
 impl Server {
@@ -49,7 +75,7 @@ impl Server {
     /// # Errors
     /// If the host cannot be resolved or reached.
     pub fn connect(host: &str, port: u16, family: Option<Family>) -> io::Result<Self> {
-        Ok(Self { host: host.to_owned(), stream: connect_glusterd(host, port, family)? })
+        Ok(Self { host: host.to_owned(), stream: connect_glusterd(host, port, family)?, is_notified: false })
     }
 
     /// Fetches the volfile with the key `volume`.
@@ -57,13 +83,16 @@ impl Server {
     /// # Errors
     /// If `glusterd` does not reply, or refuses.
     pub fn volfile(&mut self, volume: &str) -> io::Result<String> {
-        self.specification(volume).map(|specification| specification.text)
+        self.specification(volume, None).map(|specification| specification.text)
     }
 
-    fn specification(&mut self, volume: &str) -> io::Result<Specification> {
-        with_tls_advice(&mut self.stream, MANAGEMENT_TLS_ADVICE, |stream| {
-            fetch_volfile(stream, &self.host, volume)
-        })
+    /// `is_paused` is `None` for a client that cannot pause.
+    fn specification(&mut self, volume: &str, is_paused: Option<bool>) -> io::Result<Specification> {
+        let specification = with_tls_advice(&mut self.stream, MANAGEMENT_TLS_ADVICE, |stream| {
+            get_spec(stream, &self.host, volume, is_paused)
+        })?;
+        self.is_notified |= specification.is_outdated;
+        Ok(specification)
     }
 
     /// Blocks until `glusterd` sends a notification or [`REFETCH_INTERVAL`] passes. The volfile should then
@@ -72,7 +101,14 @@ impl Server {
     /// # Errors
     /// If the connection closes.
     pub fn wait(&mut self) -> io::Result<()> {
-        self.stream.socket().set_read_timeout(Some(REFETCH_INTERVAL))?;
+        self.wait_at_most(REFETCH_INTERVAL)
+    }
+
+    fn wait_at_most(&mut self, timeout: Duration) -> io::Result<()> {
+        if std::mem::take(&mut self.is_notified) {
+            return Ok(());
+        }
+        self.stream.socket().set_read_timeout(Some(timeout))?;
         let notification = receive(&mut self.stream);
         self.stream.socket().set_read_timeout(Some(IO_TIMEOUT))?;
         match notification {
@@ -93,15 +129,27 @@ pub fn fetch_volfile(
     host: &str,
     volume: &str,
 ) -> io::Result<Specification> {
-    let versions = Dict::from_iter([
+    get_spec(stream, host, volume, None)
+}
+
+fn get_spec(
+    stream: &mut (impl io::Read + io::Write),
+    host: &str,
+    volume: &str,
+    is_paused: Option<bool>,
+) -> io::Result<Specification> {
+    let mut xdata = Dict::from_iter([
         (&b"min-op-version"[..], Value::Int(OP_VERSIONS.0)),
         (&b"max-op-version"[..], Value::Int(OP_VERSIONS.1)),
     ]);
+    if let Some(is_paused) = is_paused {
+        xdata.push(PAUSE_KEY.as_bytes(), Value::Int(is_paused.into()));
+    }
     let mut arguments = Vec::new();
-    GetSpec { flags: 0, key: volume.as_bytes().into(), xdata: versions.serialize().into() }
+    GetSpec { flags: 0, key: volume.as_bytes().into(), xdata: xdata.serialize().into() }
         .write(&mut arguments);
     let procedure = (HANDSHAKE.0, HANDSHAKE.1, Handshake::GetSpec as u32);
-    let answer = call(stream, 1, procedure, &arguments)?;
+    let (answer, is_outdated) = call_among_callbacks(stream, 1, procedure, &arguments)?;
     let reply = GetSpecReply::read(&mut Reader::new(&answer)).map_err(protocol_error)?;
     if reply.result < 0 {
         let why = io::Error::from_raw_os_error(reply.errno.max(1));
@@ -112,34 +160,54 @@ pub fn fetch_volfile(
     }
     let xdata: Dict<'_> = Dict::deserialize(&reply.xdata).unwrap_or_default();
     let peers: String = String::from_utf8_lossy(xdata.text(PEERS_KEY).unwrap_or_default()).into_owned();
-    Ok(Specification { text: conf::decode(&reply.spec), peers })
+    Ok(Specification {
+        text: conf::decode(&reply.spec),
+        peers,
+        wants_pause: xdata.contains(PAUSE_KEY),
+        is_outdated,
+    })
 }
 
-/// Watches a volume's volfile, and calls `changed` whenever it differs from the last one, initially `text`.
-/// Fails over between `servers` and, if `uses_peers`, the other servers of their pool. Does not return.
-pub fn watch<E: Error>(
+/// Watches a volume's volfile, which is initially `text`. Pauses the mount for each change, and whenever `glusterd` asks
+/// for that. Fails over between `servers` and, if `uses_peers`, the other servers of their pool. Does not return.
+pub fn watch(
     servers: &[String],
     (port, family): (u16, Option<Family>),
     uses_peers: bool,
     volume: &str,
     mut text: String,
-    changed: impl Fn(&str) -> Result<(), E>,
+    mount: &impl Follower,
 ) {
     let mut servers: VolfileServers = VolfileServers::new(servers, port);
     let mut watch_server = |servers: &mut VolfileServers, address: &Address| -> io::Result<()> {
         let mut server = Server::connect(&address.0, address.1, family)?;
+        // Losing the server ends the pause too.
+        let mut pause = None;
         loop {
-            let Specification { text: now, peers } = server.specification(volume)?;
+            let Specification { text: now, peers, wants_pause, .. } =
+                server.specification(volume, Some(pause.is_some()))?;
             if uses_peers {
                 servers.learn(address, &peers);
             }
+            if wants_pause {
+                match pause {
+                    Some(_) => server.wait_at_most(PAUSE_POLL)?,
+                    None => {
+                        tracing::info!("pausing while the bricks of {volume} change");
+                        pause = Some(mount.pause());
+                    }
+                }
+                continue;
+            }
             if now != text {
-                match changed(&now) {
+                pause.get_or_insert_with(|| mount.pause());
+                match mount.apply(&now) {
                     Ok(()) => tracing::info!("{volume} has changed"),
                     Err(why) => tracing::error!("{volume} is on hold until its volfile changes again: {why}"),
                 }
                 text = now;
             }
+            pause = None;
             server.wait()?;
         }
     };

@@ -25,7 +25,7 @@ use crate::error::{DaemonError, RootError};
 use crate::handler::Handler;
 use crate::handover::HandoverStore;
 use crate::identity::MOUNT_ID;
-use crate::management::Server as Glusterd;
+use crate::management::{Follower, Server as Glusterd};
 use crate::options::MountRequest;
 use crate::portmap::BRICK_PORTS;
 use crate::statedump;
@@ -96,7 +96,10 @@ pub fn serve(request: &MountRequest) -> Result<(), DaemonError> {
     handler.set_findings(volfile.findings().clone());
     let follower = VolfileFollower::new(request, &volfile, &handler, &connections, &store, resources);
     // Stay on hold unless this version can serve the newer volfile. The reasons appear in the status report.
-    let _ = held_text.as_deref().map(|text| follower.apply(text));
+    if let Some(text) = &held_text {
+        let _pause = follower.pause();
+        let _ = follower.apply(text);
+    }
     let registration = register_status(request, &handler, &connections);
     notify_helper(READY);
     tracing::info!(

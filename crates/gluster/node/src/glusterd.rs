@@ -26,6 +26,7 @@ mod identity;
 mod local_user;
 mod management_tls;
 mod membership;
+mod mount_pause;
 mod multiplexing;
 mod new_bricks;
 mod option_changes;

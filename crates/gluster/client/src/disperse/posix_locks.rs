@@ -11,7 +11,7 @@ use super::open_files::OpenFile;
 use super::target::Target;
 use crate::Errno;
 use crate::brick_set::BrickSet;
-use crate::lock_ranges::{rollback, subtract};
+use crate::lock_ranges::{RETAKE_ATTEMPTS, RETAKE_PAUSE, rollback, subtract};
 use crate::transport::RawReply;
 
 impl DisperseSet {
@@ -31,7 +31,8 @@ impl DisperseSet {
     }
 
     /// Asks one brick after the other. All clients use the same order, so they cannot deadlock. Unlocks go in
-    /// reverse, so a client that gets the first brick finds the others free.
+    /// reverse, so a client that gets the first brick finds the others free. As on a replica set, a request blocks only
+    /// while no brick has granted it.
     pub(super) async fn posix_lock(&self, caller: &Caller<'_>, lock: &Lk<'_>) -> Result<RawReply, Errno> {
         let file: Arc<OpenFile> = self.files.get(lock.gfid, lock.fd).ok_or(Errno::BADFD)?;
         let range = LockRange { owner: lock.range.owner.to_vec().into(), ..lock.range };
@@ -44,7 +45,9 @@ impl DisperseSet {
         }
         let (mut answers, mut refusal): (Answers, Option<Errno>) = Default::default();
         for brick in order {
-            answers.extend(self.send_lock(&file, BrickSet::one(brick), caller, lock.command, &range).await);
+            let may_block = lock.command != LockCommand::SetWait as u32 || answers.succeeded().is_empty();
+            let command = if may_block { lock.command } else { LockCommand::Set as u32 };
+            answers.extend(self.send_lock(&file, BrickSet::one(brick), caller, command, &range).await);
             refusal =
                 [Errno::AGAIN, Errno::INTR].into_iter().find(|it| answers.failed_with(*it).contains(brick));
             if refusal.is_some() {
@@ -90,10 +93,16 @@ impl DisperseSet {
     pub(super) async fn retake_locks(&self, file: &OpenFile, holders: BrickSet, reopened: BrickSet) {
         for range in file.locks().iter().filter(|_| !reopened.is_empty()) {
             let caller = Caller { lock_owner: range.owner.clone(), ..Caller::default() };
-            let answers: Answers =
-                self.send_lock(file, reopened, &caller, LockCommand::Set as u32, range).await;
-            let is_doubtful: bool =
-                self.options.has_strict_locks() || !answers.failed_with(Errno::AGAIN).is_empty();
+            let mut refusing = reopened;
+            for _ in 0..RETAKE_ATTEMPTS {
+                let answers = self.send_lock(file, refusing, &caller, LockCommand::Set as u32, range).await;
+                refusing = answers.failed_with(Errno::AGAIN);
+                if refusing.is_empty() {
+                    break;
+                }
+                let _ = self.transport.sleep(RETAKE_PAUSE).await;
+            }
+            let is_doubtful = self.options.has_strict_locks() || !refusing.is_empty();
             if is_doubtful && holders.len() < self.data_bricks() {
                 file.lose_locks();
             }

@@ -6,7 +6,7 @@ use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{FXattrOp, Fsync, PrePost, Reply, Request};
 use gluster_format::rpc::Caller;
 
-use super::{HeldLocks, Lock, Replicate, Replies, TransactionType};
+use super::{Absence, HeldLocks, Lock, Replicate, Replies, TransactionType};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
@@ -51,6 +51,18 @@ struct Progress {
 impl Replicate {
     /// Locks the file and runs the pre-op. Fails with EIO if no connected brick has good data.
     pub(super) async fn lock_and_pre_op(&self, gfid: Gfid, fds: &Fds) -> Result<DataTransaction, Errno> {
+        match self.lock_and_pre_op_once(gfid, fds).await {
+            // A brick grants the lock through an anonymous descriptor even if it lacks the file.
+            Err(Errno::NOENT | Errno::STALE)
+                if Box::pin(self.fill_path(gfid, Absence::Unexplained)).await =>
+            {
+                Box::pin(self.lock_and_pre_op_once(gfid, fds)).await
+            }
+            outcome => outcome,
+        }
+    }
+
+    async fn lock_and_pre_op_once(&self, gfid: Gfid, fds: &Fds) -> Result<DataTransaction, Errno> {
         let HeldLocks { owner, members, connected, .. } = self.lock(vec![self.data_lock(gfid, fds)]).await?;
         let progress = Progress { in_sync: self.all(), ..Progress::default() }.into();
         let (fds, none) = (fds.clone(), BrickSet::NONE);

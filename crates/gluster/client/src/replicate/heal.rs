@@ -17,6 +17,7 @@ mod last_names;
 mod metadata;
 mod moved;
 mod names;
+mod new_replicas;
 mod on_access;
 mod options;
 mod other_names;
@@ -50,6 +51,7 @@ pub use crawl::CrawlStats;
 pub(crate) use gluster_format::brick::ANONYMOUS_INODE_DIR_PREFIX;
 pub use info::{HealEntry, HealStatus};
 use job::{HealJob, blamed};
+pub(crate) use new_replicas::Absence;
 use options::HealOptions;
 pub use split_brain::{Resolution, ResolveError};
 

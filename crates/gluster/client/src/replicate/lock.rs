@@ -8,7 +8,7 @@ use gluster_format::fop::{
 };
 use gluster_format::rpc::Caller;
 
-use super::Replicate;
+use super::{Absence, Replicate};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
@@ -38,7 +38,19 @@ enum LockStep {
     Unlock,
 }
 
+/// Why a quorum has not granted a lock.
+struct Refusal {
+    errno: Errno,
+    /// The inode to be locked, if the quorum was missed only because some bricks lack it.
+    missing: Option<Gfid>,
+}
+
 impl Lock<'_> {
+    const fn inode(&self) -> Gfid {
+        let (Self::Inode { gfid, .. } | Self::Open { gfid, .. } | Self::Entry { directory: gfid, .. }) = self;
+        *gfid
+    }
+
     fn request(&self, step: &LockStep, member: usize) -> Request<'_> {
         match self {
             Self::Open { domain, gfid, start, fds } => {
@@ -149,21 +161,39 @@ impl Replicate {
         owner: Caller<'static>,
         locks: Vec<Lock<'a>>,
     ) -> Result<HeldLocks<'a>, Errno> {
+        let mut fills_left = locks.len();
+        loop {
+            match self.lock_in_order(owner.clone(), &locks).await {
+                Err(Refusal { missing: Some(gfid), .. })
+                    if fills_left > 0 && Box::pin(self.fill_path(gfid, Absence::Unexplained)).await =>
+                {
+                    fills_left -= 1
+                }
+                outcome => return outcome.map_err(|refusal| refusal.errno),
+            }
+        }
+    }
+
+    async fn lock_in_order<'a>(
+        &self,
+        owner: Caller<'static>,
+        locks: &[Lock<'a>],
+    ) -> Result<HeldLocks<'a>, Refusal> {
         let connected: ConnectionSnapshot = self.snapshot_connections();
         let mut held =
             HeldLocks { owner, members: connected.still_connected(), connected, locks: Vec::new() };
         if !self.has_quorum(held.members) {
-            return Err(Errno::NOTCONN);
+            return Err(Refusal { errno: Errno::NOTCONN, missing: None });
         }
         for lock in locks {
-            match self.lock_one(&held, &lock).await {
+            match self.lock_one(&held, lock).await {
                 Ok(members) => {
                     held.members = members;
-                    held.locks.push((lock, members));
+                    held.locks.push((lock.clone(), members));
                 }
-                Err(errno) => {
+                Err(refusal) => {
                     self.unlock(held);
-                    return Err(errno);
+                    return Err(refusal);
                 }
             }
         }
@@ -194,7 +224,9 @@ impl Replicate {
 
     /// Takes a lock, and fails with ENOTCONN unless exactly the bricks in `members` granted it.
     pub async fn lock_on<'a>(&self, members: BrickSet, lock: Lock<'a>) -> Result<HeldLocks<'a>, Errno> {
-        let held = self.lock(vec![lock]).await?;
+        // The caller may hold the entry locks that healing a path needs.
+        let owner = self.owner_for(Some(&lock));
+        let held = self.lock_in_order(owner, &[lock]).await.map_err(|refusal| refusal.errno)?;
         if held.members == members {
             return Ok(held);
         }
@@ -202,7 +234,7 @@ impl Replicate {
         Err(Errno::NOTCONN)
     }
 
-    async fn lock_one(&self, held: &HeldLocks<'_>, lock: &Lock<'_>) -> Result<BrickSet, Errno> {
+    async fn lock_one(&self, held: &HeldLocks<'_>, lock: &Lock<'_>) -> Result<BrickSet, Refusal> {
         let ask = |bricks, step| {
             self.call_on(&held.connected, bricks, &held.owner, &[], move |member| lock.request(&step, member))
         };
@@ -221,7 +253,10 @@ impl Replicate {
             return Ok(granted);
         }
         ask(granted, LockStep::Unlock).await;
-        Err(replies.error())
+        Err(Refusal {
+            errno: replies.error(),
+            missing: self.is_outvoted_by_absence(&replies).then(|| lock.inode()),
+        })
     }
 
     /// Whether the locks have excluded other clients ever since they were taken.

@@ -7,7 +7,7 @@ use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
 use super::readable::ReadableEpoch;
-use super::{DIRTY, Lock, Readable, Replicate, Replies, RequestedXattrs, TransactionType};
+use super::{Absence, DIRTY, Lock, Readable, Replicate, Replies, RequestedXattrs, TransactionType};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::handle::Fds;
@@ -120,9 +120,18 @@ impl Replicate {
         if matches!(look.1, Some(LookupMismatch::Attributes)) {
             look = self.lookup_once(caller, place).await;
         }
+        if let ((Err(_), Some(LookupMismatch::Name)), Loc::Inode(gfid)) = (&look, place)
+            && Box::pin(self.fill_path(gfid, Absence::Unexplained)).await
+        {
+            look = self.lookup_once(caller, place).await;
+        }
         match (look, place) {
             ((_, Some(LookupMismatch::Name)), Loc::Name(parent, name)) => {
-                Box::pin(self.reconcile_name(caller, parent, name)).await
+                let reconcile = || Box::pin(self.reconcile_name(caller, parent, name));
+                match reconcile().await {
+                    Err(Errno::NOTCONN) if Box::pin(self.fill_name(parent, name)).await => reconcile().await,
+                    found => found,
+                }
             }
             // No changelog records this difference, so the self-heal daemon will not find it.
             ((Ok(found), Some(LookupMismatch::Attributes)), _) => {
@@ -237,8 +246,15 @@ impl Replicate {
         name: &[u8],
     ) -> Result<LookupResult, Errno> {
         // If the heal fails otherwise, the directory's changelog decides below.
-        let is_split: bool = self.up() == self.all()
-            && Box::pin(self.heal_name_and_former_names(parent, name)).await == Err(Errno::IO);
+        let heal = || Box::pin(self.heal_name_and_former_names(parent, name));
+        let is_split = self.up() == self.all()
+            && match heal().await {
+                Err(Errno::NOENT | Errno::STALE) => {
+                    Box::pin(self.fill_path(parent, Absence::Unexplained)).await
+                        && heal().await == Err(Errno::IO)
+                }
+                healed => healed == Err(Errno::IO),
+            };
         let held = self.lock(vec![Lock::Entry { domain: &self.name, directory: parent, name }]).await?;
         let epoch = self.readable_epoch();
         let sources = self.entry_readable(caller, parent).await;

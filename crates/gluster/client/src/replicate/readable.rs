@@ -94,6 +94,11 @@ impl Replicate {
             Ok(found) if Box::pin(self.handle_split_brain(&found)).await => {
                 Box::pin(self.lookup(&caller, place)).await
             }
+            // Upstream's bricks reach an unlinked file only through its descriptors.
+            Err(errno @ (Errno::NOENT | Errno::STALE)) if known.is_none() => {
+                let fds = inode.open_fds().filter(|fds| fds.subvolume == self.index).ok_or(errno)?;
+                Box::pin(self.lookup_open(inode.gfid, &fds)).await
+            }
             found => found,
         };
         match (found, known) {

@@ -47,7 +47,7 @@ impl Replies {
         self.failed_with(Errno::NOENT).union(self.failed_with(Errno::STALE))
     }
 
-    pub(super) fn failed_with(&self, errno: Errno) -> BrickSet {
+    pub fn failed_with(&self, errno: Errno) -> BrickSet {
         self.all
             .iter()
             .filter(|(_, reply)| reply.as_ref().err() == Some(&errno))

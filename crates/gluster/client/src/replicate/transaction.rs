@@ -25,7 +25,7 @@ const ENTRY_INDEX_KEY: &str = "glusterfs.xattrop-entry-create";
 /// lock different names and reach different bricks could leave all bricks blamed. Upstream has no such lock.
 const BLAME_DOMAIN: &str = "lockstep.afr.blame";
 
-/// Internal error (`ERESTART`, which no brick returns): a create was undone because some bricks rejected the
+/// Internal error (`ERESTART`, which no brick returns): a create was undone, or has failed, because some bricks rejected the
 /// parent's layout, which was being rewritten or had reached only some of them.
 const LAYOUTS_DIFFER: Errno = Errno(85);
 
@@ -161,6 +161,14 @@ impl Replicate {
         let names_inode = transaction.creates.is_some() || matches!(request(0), Request::Rename(_));
         let concluded = self.finish_transaction(held, transaction, marked, &mut replies, names_inode).await;
         if concluded.is_err() {
+            // A new brick has no layout yet, and its EIO would hide the others' reason.
+            if transaction.creates.is_some()
+                && replies.succeeded().union(replies.unreachable()).is_empty()
+                && concluded == Err(Errno::IO)
+                && replies.common_error().is_none()
+            {
+                return Err(LAYOUTS_DIFFER);
+            }
             if Box::pin(self.undo(held, transaction, &request(0), &replies)).await?
                 && transaction.creates.is_some()
             {

@@ -16,7 +16,7 @@ use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::handle::{Fds, Handle, O_ACCMODE, O_TRUNC};
 use crate::inode::Inode;
-use crate::replicate::TransactionType;
+use crate::replicate::{Absence, TransactionType};
 
 /// The xdata key that makes a brick serialize writes to a file, so that each reply shows only the effect of
 /// its own write (`GLUSTERFS_WRITE_UPDATE_ATOMIC`).
@@ -164,17 +164,25 @@ impl Volume {
     ) -> Result<Vec<i64>, Errno> {
         let replicate = &self.subvolumes[at];
         let request = |_| Request::Open(Open { gfid: inode.gfid, flags, ..Open::default() });
-        let mut fds = vec![ANONYMOUS_FD; replicate.replica_count()];
-        let connected = replicate.snapshot_connections();
-        let replies = replicate.call(connected.still_connected(), caller, &[], request).await;
-        for (member, answer) in replies.successes() {
-            fds[member] = answer.decode::<Reply<'_, OpenedFd>>()?.0.body.fd;
+        let mut may_fill = true;
+        loop {
+            let mut fds = vec![ANONYMOUS_FD; replicate.replica_count()];
+            let connected = replicate.snapshot_connections();
+            let replies = replicate.call(connected.still_connected(), caller, &[], request).await;
+            for (member, answer) in replies.successes() {
+                fds[member] = answer.decode::<Reply<'_, OpenedFd>>()?.0.body.fd;
+            }
+            if replicate.has_quorum(replies.succeeded()) {
+                return Ok(fds);
+            }
+            Box::pin(self.close_file(inode, &Fds::new(at, fds).bound_to(&connected))).await;
+            if !(std::mem::take(&mut may_fill)
+                && replicate.is_outvoted_by_absence(&replies)
+                && Box::pin(replicate.fill_path(inode.gfid, Absence::Unexplained)).await)
+            {
+                return Err(replies.error());
+            }
         }
-        if replicate.has_quorum(replies.succeeded()) {
-            return Ok(fds);
-        }
-        Box::pin(self.close_file(inode, &Fds::new(at, fds).bound_to(&connected))).await;
-        Err(replies.error())
     }
 
     /// Opens real descriptors for this client's handles that use anonymous ones, so that they survive the

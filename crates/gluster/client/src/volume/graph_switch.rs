@@ -7,7 +7,9 @@ use gluster_format::fop::ANONYMOUS_FD;
 use gluster_format::rpc::Caller;
 
 use super::Volume;
+use super::reopen::Occasion;
 use crate::Errno;
+use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
 use crate::handle::{Fds, Handle};
 use crate::inode::Inode;
@@ -34,9 +36,12 @@ impl Volume {
     /// # Errors
     /// ESTALE if the file no longer exists, or the bricks' error.
     pub async fn adopt_open(&self, before: &Self, old: &Handle) -> Result<Arc<Handle>, Errno> {
-        let Some(inode) = self.adopt(before, &old.inode) else { return self.open_migrated(old).await };
-        let at = inode.subvolume();
         let (fds, known) = (old.fds(), old.connected());
+        // The inode's subvolume may differ from that of the descriptors. The file is then reopened there.
+        let inode = self.adopt(before, &old.inode);
+        let (Some(inode), Some(at)) = (inode, self.successor(before, fds.subvolume)) else {
+            return self.open_migrated(old).await;
+        };
         if let (Some(set), Some(previous)) = (self.disperse_set(at), before.disperse_set(fds.subvolume)) {
             let mut connected: ConnectionSnapshot = self.subvolumes[at].snapshot_connections();
             if !set.adopt(previous, inode.gfid, fds[0]).await {
@@ -55,9 +60,38 @@ impl Volume {
         let mut connected = self.subvolumes[at].snapshot_connections();
         connected.connections =
             places.iter().map(|place| place.and_then(|place| known.connections[place])).collect();
-        // Mark the snapshot stale, so that the next use opens the file on any new bricks.
+        // Mark the snapshot stale, so that the file is opened on any new bricks.
         connected.epoch = 0;
-        Ok(old.moved(inode, Fds::new(at, fds), connected))
+        let handle = old.moved(inode, Fds::new(at, fds), connected);
+        self.reopen_handle(&handle, before.occasion_for(old, &self.brick_numbers(at))).await;
+        Ok(handle)
+    }
+
+    /// `staying` are the transport numbers of the subvolume's bricks after the change. The others have been stopped on
+    /// purpose, while the mount was paused.
+    fn occasion_for(&self, handle: &Handle, staying: &[usize]) -> Occasion {
+        let fds = handle.fds();
+        let set = &self.subvolumes[fds.subvolume];
+        let numbers = set.brick_numbers();
+        let fd = |at: usize| if staying.contains(&numbers[at]) { fds[at] } else { (*fds)[at] };
+        let open: BrickSet = (0..fds.len()).filter(|at| fd(*at) != ANONYMOUS_FD).collect();
+        if set.has_quorum(open) { Occasion::BrickChange } else { Occasion::Recovery }
+    }
+
+    /// The files that are open in this graph.
+    pub(crate) fn open_files(&self) -> Vec<Arc<Handle>> {
+        self.inodes.handles().into_iter().filter(|handle| !handle.is_closed()).collect()
+    }
+
+    /// Opens and locks every open file on all connected bricks of its subvolume, so that any of them may be removed.
+    pub(crate) async fn spread_open_files(&self) {
+        for set in self.disperse_sets() {
+            set.reopen().await;
+        }
+        for handle in self.open_files() {
+            let bricks = self.brick_numbers(handle.fds().subvolume);
+            self.reopen_handle(&handle, self.occasion_for(&handle, &bricks)).await;
+        }
     }
 
     /// Releases the eager lock on an open file once its writes have finished. After a volfile change,
@@ -88,6 +122,9 @@ impl Volume {
         let handle = self.reclaim(self.resolve(old.inode.gfid).await?, old.flags, &old.locks()).await?;
         handle.withhold_flags(old.open_flags() & !old.flags);
         handle.writer.adopt(&old.writer);
+        if let Some(state) = old.inode.shard.get() {
+            handle.inode.shard.get_or_init(|| Arc::clone(state));
+        }
         Ok(handle)
     }
 

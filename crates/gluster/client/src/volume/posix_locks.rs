@@ -18,6 +18,9 @@ use crate::transport::RawReply;
 /// A cancellation may overtake the lock request, so it is repeated at this interval.
 const CANCEL_INTERVAL: Duration = Duration::from_millis(50);
 
+/// How often a waiter asks again while the lock's holder lacks it on the first brick.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
 impl Volume {
     /// Takes, tests or releases a POSIX lock. A test returns the conflicting lock, if any.
     ///
@@ -54,6 +57,9 @@ impl Volume {
 
     /// Sends a lock request to one brick after the other. All clients use the same order, so they cannot
     /// deadlock. Unlocks go in reverse, so a client that gets the first brick finds the others free.
+    ///
+    /// A request blocks only while no brick has granted it. Otherwise it would keep the holder from taking its lock on a
+    /// brick that is new or has restarted, and would win once the remaining bricks are replaced too.
     async fn lock_in_turn(
         &self,
         caller: &Caller<'_>,
@@ -70,6 +76,8 @@ impl Volume {
         let (mut granted, mut outcome) = (BrickSet::NONE, Err(Errno::NOTCONN));
         for turn in 0..fds.len() {
             let one = BrickSet::one(if is_unlock { fds.len() - 1 - turn } else { turn });
+            let may_block = command != LockCommand::SetWait || granted.is_empty();
+            let command = if may_block { command } else { LockCommand::Set };
             match replicate.call(one, caller, &[], |at| request(at, command, range)).await.into_best(one) {
                 Ok(answer) => (granted, outcome) = (granted.union(one), Ok(answer)),
                 Err(errno @ (Errno::AGAIN | Errno::INTR)) => {
@@ -118,6 +126,12 @@ impl Volume {
             match select(&mut lock, &mut interrupt).await {
                 // A cancellation also hits other threads that wait for the same range.
                 Either::Left((Err(Errno::INTR), _)) => continue,
+                Either::Left((Err(Errno::AGAIN), _)) => {
+                    match select(self.transport.sleep(POLL_INTERVAL), &mut interrupt).await {
+                        Either::Left(_) => continue,
+                        Either::Right(_) => return Err(Errno::INTR),
+                    }
+                }
                 Either::Left((outcome, _)) => return outcome.map(drop),
                 Either::Right(_) => {}
             }
@@ -126,7 +140,9 @@ impl Volume {
                 if let Either::Left((outcome, _)) =
                     select(&mut lock, self.transport.sleep(CANCEL_INTERVAL)).await
                 {
-                    return outcome.map(drop);
+                    return outcome
+                        .map(drop)
+                        .map_err(|errno| if errno == Errno::AGAIN { Errno::INTR } else { errno });
                 }
             }
         }

@@ -1,13 +1,24 @@
 //! Reopens files, and reacquires their POSIX locks, on bricks that have reconnected or that a file has
 //! migrated to.
 
-use gluster_format::fop::{ANONYMOUS_FD, Lk, LockCommand, Open, OpenedFd, Reply, Request};
+use gluster_format::fop::{ANONYMOUS_FD, Lk, LockCommand, LockRange, Open, OpenedFd, Reply, Request};
 use gluster_format::rpc::Caller;
 
 use super::Volume;
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::handle::{Fds, Handle};
+use crate::lock_ranges::{RETAKE_ATTEMPTS, RETAKE_PAUSE};
+use crate::replicate::{Absence, Replicate, Replies};
+
+/// Why a file is opened on further bricks.
+#[derive(Clone, Copy, Eq, PartialEq)]
+pub(super) enum Occasion {
+    /// A brick has reconnected, or self-heal may have given it the file.
+    Recovery,
+    /// The volume's bricks change, and a quorum has had the file open without interruption.
+    BrickChange,
+}
 
 /// `O_CREAT`, `O_EXCL` and `O_TRUNC`, which must not be repeated when a file is reopened.
 pub(crate) const CREATION_FLAGS: u32 = 0o100 | 0o200 | 0o1000;
@@ -32,15 +43,17 @@ impl Volume {
     pub(super) async fn current_fds(&self, handle: &Handle) -> Result<Fds, Errno> {
         let is_elsewhere = || handle.fds().subvolume != handle.inode.subvolume();
         if handle.connected().epoch != self.transport.epoch() || is_elsewhere() || handle.is_reopen_due() {
-            let _guard = handle.reopen_lock.lock().await;
-            if !handle.is_closed() {
-                self.reopen_handle(handle).await;
-            }
+            Box::pin(self.reopen_handle(handle, Occasion::Recovery)).await;
         }
         if handle.has_lost_locks() { Err(Errno::BADFD) } else { Ok(handle.fds()) }
     }
 
-    async fn reopen_handle(&self, handle: &Handle) {
+    /// Opens a file, and takes its POSIX locks, on the connected bricks that do not have it open.
+    pub(super) async fn reopen_handle(&self, handle: &Handle, occasion: Occasion) {
+        let _guard = handle.reopen_lock.lock().await;
+        if handle.is_closed() {
+            return;
+        }
         let (old, subvolume) = (handle.fds(), handle.inode.subvolume());
         let replicate = &self.subvolumes[subvolume];
         let (mut known, mut now) = (handle.connected(), replicate.snapshot_connections());
@@ -59,30 +72,25 @@ impl Volume {
                 && (now.connections[*at] != known.connections[*at] || unopened.contains(*at))
         };
         let reconnected: BrickSet = (0..fds.len()).filter(is_new).collect();
-        let (gfid, flags) = (handle.inode.gfid, handle.flags & !CREATION_FLAGS);
         let opened = if old.is_open() { reconnected } else { BrickSet::NONE };
-        let request = |_| Request::Open(Open { gfid, flags, ..Open::default() });
-        let replies = replicate.call(opened, &Caller::default(), &[], request).await;
         opened.iter().for_each(|at| fds[at] = ANONYMOUS_FD);
-        for (at, answer) in replies.successes() {
+        let replies = open_again(replicate, handle, opened, occasion).await;
+        for (at, answer) in replies.iter().flat_map(Replies::successes) {
             if let Ok((reply, _)) = answer.decode::<Reply<'_, OpenedFd>>() {
                 fds[at] = reply.body.fd;
             }
         }
         let holders: BrickSet =
             (0..fds.len()).filter(|at| now.connections[*at].is_some() && !is_new(at)).collect();
-        for range in handle.locks() {
-            if !has_moved && !reconnected.is_empty() && !replicate.may_retake_locks(holders) {
+        let is_unbroken = has_moved || occasion == Occasion::BrickChange && !holders.is_empty();
+        for range in handle.locks().iter().filter(|_| !reconnected.is_empty()) {
+            let may_retake = is_unbroken || replicate.may_retake_locks(holders);
+            if !may_retake
+                || !self.retake_lock(replicate, (handle, &fds), reconnected, range).await
+                    && !replicate.intersects_every_quorum(holders)
+            {
                 handle.lose_locks();
                 break;
-            }
-            let caller = Caller { lock_owner: range.owner.clone(), ..Caller::default() };
-            let request = |at: usize| {
-                let (fd, command, range) = (fds[at], LockCommand::Set as u32, range.clone());
-                Request::Lk(Lk { gfid, fd, command, kind: range.kind, range, ..Lk::default() })
-            };
-            if replicate.call(reconnected, &caller, &[], request).await.error() == Errno::AGAIN {
-                handle.lose_locks();
             }
         }
         for (now, known) in now.connections.iter_mut().zip(known.connections) {
@@ -93,4 +101,53 @@ impl Volume {
             self.close_file(&handle.inode, &left).await;
         }
     }
+
+    /// Takes a lock on `bricks`. Returns false if another owner has it on one of them.
+    async fn retake_lock(
+        &self,
+        replicate: &Replicate,
+        (handle, fds): (&Handle, &[i64]),
+        mut bricks: BrickSet,
+        range: &LockRange<'static>,
+    ) -> bool {
+        let caller = Caller { lock_owner: range.owner.clone(), ..Caller::default() };
+        let request = |at: usize| {
+            let (gfid, command, range) = (handle.inode.gfid, LockCommand::Set as u32, range.clone());
+            Request::Lk(Lk { gfid, fd: fds[at], command, kind: range.kind, range, ..Lk::default() })
+        };
+        for _ in 0..RETAKE_ATTEMPTS {
+            bricks = replicate.call(bricks, &caller, &[], request).await.failed_with(Errno::AGAIN);
+            if bricks.is_empty() {
+                return true;
+            }
+            let _ = self.transport.sleep(RETAKE_PAUSE).await;
+        }
+        false
+    }
+}
+
+/// Opens a file on `bricks`. Those that lack it get it at once if its quorum, its locks or a change of bricks cannot wait for self-heal.
+async fn open_again(
+    replicate: &Replicate,
+    handle: &Handle,
+    bricks: BrickSet,
+    occasion: Occasion,
+) -> Vec<Replies> {
+    let open = Open { gfid: handle.inode.gfid, flags: handle.flags & !CREATION_FLAGS, ..Open::default() };
+    let open_on =
+        async |bricks| replicate.call(bricks, &Caller::default(), &[], |_| Request::Open(open.clone())).await;
+    let mut replies = vec![open_on(bricks).await];
+    let absent = replies[0].absent();
+    let is_urgent = occasion == Occasion::BrickChange
+        || !handle.locks().is_empty()
+        || !replicate.has_quorum(BrickSet::first(replicate.replica_count()).difference(absent));
+    if absent.is_empty() || replicate.replica_count() == 1 || !is_urgent {
+        return replies;
+    }
+    if replicate.fill_path(open.gfid, Absence::OfOpenFile).await {
+        replies.push(open_on(absent).await);
+    } else if occasion == Occasion::BrickChange {
+        replies.extend(replicate.open_nameless(&open, absent).await);
+    }
+    replies
 }

@@ -11,6 +11,7 @@ use gluster_format::fop::LockCommand;
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
+use super::graph_switch::Admission;
 use super::locks::owner;
 use super::{Handler, Open, Outcome, done, to_fuse_errno};
 use crate::kernel_cache::PendingReply;
@@ -67,7 +68,13 @@ impl Handler {
         }
     }
 
-    pub(super) async fn read(&self, call: Call, read: &ReadIn, pending: &PendingReply) {
+    pub(super) async fn read(
+        &self,
+        call: Call,
+        read: &ReadIn,
+        pending: &PendingReply,
+        admission: &mut Admission<'_>,
+    ) {
         let caller = self.caller(&call.request());
         let done = loop {
             let done = match self.file(read.fh).await {
@@ -78,7 +85,8 @@ impl Handler {
                     .map_err(to_fuse_errno),
                 Err(errno) => Err(errno),
             };
-            if !matches!(done, Err(Errno::NOTCONN)) || !Box::pin(self.pause_for_retry(&call.request())).await
+            if !matches!(done, Err(Errno::NOTCONN))
+                || !Box::pin(self.pause_for_retry(&call.request(), admission)).await
             {
                 break done;
             }
@@ -138,7 +146,6 @@ impl Handler {
                 done(flushed)
             }
             Operation::Fsync(args) => {
-                Box::pin(self.await_commit()).await;
                 let file = self.file(args.fh).await?;
                 done(file.volume.fsync(caller, &file.handle, args.fsync_flags & 1 != 0).await)
             }

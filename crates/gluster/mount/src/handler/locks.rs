@@ -4,7 +4,6 @@ use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use async_lock::RwLockReadGuard;
 use fuse::abi::{FileLock, LK_FLOCK, LkIn};
 use fuse::{Answer, Errno, Request, Unique};
 use futures_channel::oneshot;
@@ -14,6 +13,7 @@ use jiff::Timestamp;
 use rustc_hash::{FxHashMap, FxHashSet};
 use supervisor::{Slot, Table};
 
+use super::graph_switch::Admission;
 use super::{Handler, Outcome, to_fuse_errno};
 use crate::sync::locked;
 
@@ -35,7 +35,9 @@ pub(super) struct BlockedRequest {
 pub(super) struct Waiters {
     /// One sender for each blocked SETLKW request, by request number. Dropping the sender interrupts that
     /// request.
-    waiting: FxHashMap<u64, (BlockedRequest, oneshot::Sender<()>)>,
+    waiting: FxHashMap<u64, (BlockedRequest, Option<oneshot::Sender<()>>)>,
+    /// The number of pauses and upgrades that are waiting for the running requests.
+    suspensions: usize,
     /// The SETLKW requests whose FUSE INTERRUPT arrived while they were still trying to lock without
     /// blocking.
     early: VecDeque<u64>,
@@ -45,9 +47,19 @@ impl Waiters {
     fn add(&mut self, request: BlockedRequest) -> oneshot::Receiver<()> {
         let (sender, receiver) = oneshot::channel();
         if !self.early.contains(&request.number) {
-            self.waiting.insert(request.number, (request, sender));
+            self.waiting.insert(request.number, (request, (self.suspensions == 0).then_some(sender)));
         }
         receiver
+    }
+
+    /// Ends the waits, also those that begin before [`Self::resume`], without interrupting their requests.
+    pub fn suspend(&mut self) {
+        self.suspensions += 1;
+        self.waiting.values_mut().for_each(|(_, sender)| *sender = None);
+    }
+
+    pub fn resume(&mut self) {
+        self.suspensions -= 1;
     }
 
     pub fn count(&self) -> usize {
@@ -164,20 +176,26 @@ impl Handler {
         Ok(Answer::Lock(FileLock { start: found.start, end, kind: kind as u32, pid: found.pid }))
     }
 
-    /// Serves SETLKW. A request that blocks releases `serving`, so that it does not delay an upgrade, after
-    /// which it is resent.
+    /// Serves SETLKW. A request that blocks delays neither a pause nor an upgrade: it starts again after them.
     pub(super) async fn lock_or_wait(
         &self,
         request: &Request<'_>,
         args: &LkIn,
-        serving: RwLockReadGuard<'_, ()>,
+        admission: &mut Admission<'_>,
     ) -> Outcome {
         let caller = self.caller(request);
-        match self.lock(&caller, request.node, args, LockCommand::Set).await {
-            Err(Errno::AGAIN) => drop(serving),
-            outcome => return outcome,
+        loop {
+            match self.lock(&caller, request.node, args, LockCommand::Set).await {
+                Err(Errno::AGAIN) => {}
+                outcome => return outcome,
+            }
+            let outcome = self.wait_for_lock(caller.clone(), request.node, request.unique, args).await;
+            let is_interrupted = locked(&self.waiters).waiting.remove(&request.unique.number()).is_none();
+            match outcome {
+                Err(Errno::INTR) if !is_interrupted => admission.suspend_during(async {}).await,
+                outcome => return outcome,
+            }
         }
-        self.wait_for_lock(caller, request.node, request.unique, args).await
     }
 
     async fn wait_for_lock(&self, caller: Caller<'_>, node: u64, unique: Unique, args: &LkIn) -> Outcome {
@@ -192,9 +210,7 @@ impl Handler {
         let blocked: BlockedRequest =
             BlockedRequest { number, node, uid: caller.uid, pid: caller.pid, since };
         let interrupt = locked(&self.waiters).add(blocked);
-        let outcome = file.volume.wait_for_lock(&caller, &file.handle, &range, interrupt).await;
-        locked(&self.waiters).waiting.remove(&unique.number());
-        outcome.map_err(to_fuse_errno)?;
+        file.volume.wait_for_lock(&caller, &file.handle, &range, interrupt).await.map_err(to_fuse_errno)?;
         if !Arc::ptr_eq(&file, &self.file(args.fh).await?) {
             // The graph was switched during the wait, and the new handle has no record of the lock.
             return self.lock(&caller, node, args, LockCommand::Set).await;

@@ -91,7 +91,7 @@ impl Handler {
             std::thread::sleep(DRAIN_TIMEOUT);
             supervisor::restart()
         });
-        let _drained = self.serving.write().await;
+        let _drained = self.drain(std::future::pending::<()>()).await;
         self.volume().await.stop_buffering().await;
         for (_, file) in self.files.entries() {
             // A delayed post-op would leave the file marked for healing.

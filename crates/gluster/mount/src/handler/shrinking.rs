@@ -9,6 +9,7 @@ use fuse::{Operation, Request};
 use gluster_client::Transport;
 
 use super::Handler;
+use super::graph_switch::Admission;
 use crate::sync::locked;
 
 /// How long a volfile is expected after a decommissioned subvolume is lost.
@@ -64,11 +65,11 @@ impl Handler {
     }
 
     /// Pauses and returns true if a request that has failed with ENOTCONN may succeed in the next graph.
-    pub(super) async fn pause_for_retry(&self, request: &Request<'_>) -> bool {
+    pub(super) async fn pause_for_retry(&self, request: &Request<'_>, admission: &mut Admission<'_>) -> bool {
         let is_lost: bool = self.volume().await.has_lost_decommissioned();
         is_idempotent(&request.operation)
             && self.shrinking.allows_retry(is_lost, Instant::now())
-            && self.connections.sleep(RETRY_PAUSE).await.is_ok()
+            && admission.suspend_during(self.connections.sleep(RETRY_PAUSE)).await.is_ok()
     }
 }
 

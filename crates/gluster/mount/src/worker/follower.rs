@@ -1,17 +1,22 @@
 //! Applies volfile changes to a running mount.
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use fuse::MountFlags;
 use futures_executor::block_on;
 use gluster_client::Resources;
 
 use crate::connections::BrickConnections;
-use crate::handler::Handler;
+use crate::handler::{Handler, Pause};
 use crate::handover::HandoverStore;
-use crate::management::watch;
+use crate::management::{Follower, watch};
 use crate::options::MountRequest;
 use crate::volfile::{Findings, Volfile};
+
+/// How long the mount stays paused for new bricks without which a subvolume has no quorum.
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(20);
+const QUORUM_POLL: Duration = Duration::from_millis(20);
 
 /// Switches the mount to each new volfile, and stores it with the supervisor for the next worker.
 pub(super) struct VolfileFollower {
@@ -48,20 +53,7 @@ impl VolfileFollower {
     /// Watches the volfile, whose current content is `text`, and applies every change. Does not return.
     pub(super) fn follow(&self, text: String) {
         let MountRequest { servers, port, family, volume, .. } = &self.request;
-        watch(servers, (*port, *family), true, volume, text, |text| self.apply(text));
-    }
-
-    /// Switches the mount to the volfile `text`. If this client cannot serve that volfile, the mount refuses
-    /// I/O until a supported one arrives.
-    pub(super) fn apply(&self, text: &str) -> Result<(), Findings> {
-        let findings: Findings = self.switch(text).unwrap_or_else(|refusal| refusal);
-        let is_refused: bool = findings.objection().is_some();
-        if let Err(why) = self.store.save_held_volfile(is_refused.then_some(text)) {
-            tracing::warn!(%why, "cannot store the new volfile with the supervisor; a restarted daemon would use the old one");
-        }
-        self.handler.set_findings(findings.clone());
-        observe::refresh();
-        if is_refused { Err(findings) } else { Ok(()) }
+        watch(servers, (*port, *family), true, volume, text, self);
     }
 
     fn switch(&self, text: &str) -> Result<Findings, Findings> {
@@ -72,16 +64,43 @@ impl VolfileFollower {
                 "a writable mount cannot turn read-only; mount it again",
             ));
         }
+        let unavailable = self.connections.volume().map_or(0, |old| old.unavailable_subvolumes().len());
         let (volume, bricks) = volfile
             .build_for_mount(&self.connections, &self.resources)
             .map_err(|why| Findings::refusal("the volfile", why))?;
         if let Err(why) = self.store.save_volfile(text) {
             tracing::warn!(%why, "cannot store the new volfile with the supervisor; a restarted daemon would use the old one");
         }
+        let deadline = Instant::now() + QUORUM_TIMEOUT;
+        while volume.unavailable_subvolumes().len() > unavailable && Instant::now() < deadline {
+            std::thread::sleep(QUORUM_POLL);
+        }
         self.connections.set_timestamp_mode(volfile.times());
         block_on(self.handler.switch_graph(&volume));
         self.handler.set_translators(volfile.translators());
         self.connections.disconnect_all_except(&bricks);
         Ok(volfile.findings().clone())
+    }
+}
+
+impl Follower for VolfileFollower {
+    type Error = Findings;
+    type Pause<'a> = Pause<'a>;
+
+    fn pause(&self) -> Pause<'_> {
+        block_on(self.handler.pause())
+    }
+
+    /// Switches the mount to the volfile `text`. If this client cannot serve that volfile, the mount refuses
+    /// I/O until a supported one arrives.
+    fn apply(&self, text: &str) -> Result<(), Findings> {
+        let findings: Findings = self.switch(text).unwrap_or_else(|refusal| refusal);
+        let is_refused: bool = findings.objection().is_some();
+        if let Err(why) = self.store.save_held_volfile(is_refused.then_some(text)) {
+            tracing::warn!(%why, "cannot store the new volfile with the supervisor; a restarted daemon would use the old one");
+        }
+        self.handler.set_findings(findings.clone());
+        observe::refresh();
+        if is_refused { Err(findings) } else { Ok(()) }
     }
 }

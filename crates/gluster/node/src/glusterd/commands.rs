@@ -138,9 +138,15 @@ impl Glusterd {
                     self.check_unused(before, &bricks, loss)?;
                     self.check_sources(before, loss)?;
                 }
-                self.propose_with_brick_paths(&pool, change, &bricks, before.id, force)?;
-                self.wait_for_new(&name, &bricks);
-                if !before.is_redundant() && replicas.is_some_and(|replicas| replicas > 1) {
+                self.check_readable_by_all(&pool, &change)?;
+                let is_first_replica =
+                    !before.is_redundant() && replicas.is_some_and(|replicas| replicas > 1);
+                self.with_brick_paths(&bricks, before.id, force, Phase::PreValidation, || {
+                    self.with_paused_mounts(&name, || {
+                        self.commit(change).inspect(|()| self.wait_for_new(&name, &bricks))
+                    })
+                })?;
+                if is_first_replica {
                     // As in upstream, which considers these threads harmful on a replicated volume.
                     let options = vec![("performance.client-io-threads".to_owned(), "off".to_owned())];
                     self.commit(Change::Set { volume: name, options })?;

@@ -148,6 +148,14 @@ impl Glusterd {
             PeerRequest::CheckHandBack => done(self.check_multiplexing_for_hand_back()),
             PeerRequest::FenceBrick { volume, path } => done(self.set_fence(&volume, &path, true)),
             PeerRequest::ResumeBrick { volume, path } => done(self.set_fence(&volume, &path, false)),
+            PeerRequest::PauseMounts { volume } => {
+                self.pause_local_mounts(&volume);
+                PeerReply::Done
+            }
+            PeerRequest::ResumeMounts { volume, version } => {
+                self.resume_local_mounts(&volume, version);
+                PeerReply::Done
+            }
             PeerRequest::Log => self.consensus().copy_log().map_or_else(
                 || PeerReply::Refused(Refusal("this server has no Raft log".into())),
                 PeerReply::Log,

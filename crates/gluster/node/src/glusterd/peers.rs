@@ -210,6 +210,10 @@ pub enum PeerRequest {
     FenceBrick { volume: String, path: String },
     /// Restarts a brick after `FenceBrick`, when the removal is cancelled.
     ResumeBrick { volume: String, path: String },
+    /// Pauses the mounts that follow the volume on the receiving server, and waits until they confirm that.
+    PauseMounts { volume: String },
+    /// Lets those mounts continue, once the receiving server has this version of the volume.
+    ResumeMounts { volume: String, version: u32 },
     /// Reads a brick's heal state from its disk. The brick need not be in the configuration yet.
     InspectBrick {
         volume: String,

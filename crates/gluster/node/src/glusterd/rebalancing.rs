@@ -1,5 +1,6 @@
 //! `volume rebalance` and `volume remove-brick`, with the checks that need each server's local state.
 
+use std::fs::Metadata;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -12,7 +13,7 @@ use uuid::Uuid;
 
 use super::commands::Phase;
 use super::peers::{PeerReply, PeerRequest};
-use super::replicas::DataLoss;
+use super::replicas::{DataLoss, unlinked_files, unlinked_path};
 use super::server::Glusterd;
 
 impl Glusterd {
@@ -159,7 +160,9 @@ impl Glusterd {
                     .map(|()| ended);
             }
             // For whole subvolumes, `force` replaces `start` and means that their files are abandoned.
-            RemovalStep::Force => ended,
+            RemovalStep::Force => {
+                return self.with_paused_mounts(name, || self.propose(pool, change)).map(|()| ended);
+            }
         };
         self.propose(pool, change).map(|()| answer)
     }
@@ -176,16 +179,39 @@ impl Glusterd {
     pub(super) fn check_drained(&self, name: &str, path: &str) -> Result<(), Refusal> {
         // The mount point of a missing disk would look empty too.
         super::brick_path::check_marks(self.pool().volume(name)?, self.id)?;
-        match first_file(Path::new(path)) {
-            Ok(None) => Ok(()),
-            Ok(Some(file)) => Refusal::new(format!(
+        let unreadable = |error| Refusal(format!("cannot check {path} for remaining files: {error}"));
+        if let Some(file) = first_unlinked_file(Path::new(path)).map_err(unreadable)? {
+            return Refusal::new(format!(
+                "a program still has the deleted file {} open, and it cannot be migrated. Repeat the commit when that \
+                 program has closed it, or use 'force' option to give up the file",
+                file.display()
+            ));
+        }
+        match first_file(Path::new(path)).map_err(unreadable)? {
+            None => Ok(()),
+            Some(file) => Refusal::new(format!(
                 "{} has not been migrated; see {name}-rebalance.log. Stop and start the remove-brick again, or use 'force' \
                  option to give up the files that are left",
                 file.display()
             )),
-            Err(error) => Refusal::new(format!("cannot check {path} for remaining files: {error}")),
         }
     }
+}
+
+fn is_link_file(path: &Path, metadata: &Metadata) -> bool {
+    metadata.mode() & 0o7777 == 0o1000 && rustix::fs::lgetxattr(path, LINK_TO, &mut [0_u8; 0]).is_ok()
+}
+
+/// A file that is unlinked but still open, other than the source of a finished migration.
+fn first_unlinked_file(brick: &Path) -> io::Result<Option<PathBuf>> {
+    for gfid in unlinked_files(brick)? {
+        let path = unlinked_path(brick, gfid?);
+        // The file may have been closed meanwhile.
+        if path.symlink_metadata().is_ok_and(|metadata| !is_link_file(&path, &metadata)) {
+            return Ok(Some(path));
+        }
+    }
+    Ok(None)
 }
 
 fn first_file(brick: &Path) -> io::Result<Option<PathBuf>> {
@@ -203,11 +229,7 @@ fn first_file(brick: &Path) -> io::Result<Option<PathBuf>> {
             }
             found => found?,
         };
-        let is_link_file = || {
-            metadata.mode() & 0o7777 == 0o1000
-                && rustix::fs::lgetxattr(&path, LINK_TO, &mut [0_u8; 0]).is_ok()
-        };
-        if !metadata.is_dir() && !is_link_file() {
+        if !metadata.is_dir() && !is_link_file(&path, &metadata) {
             return Ok(Some(path));
         }
     }

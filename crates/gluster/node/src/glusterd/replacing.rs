@@ -62,11 +62,9 @@ impl Glusterd {
                 volume,
                 &leaving,
                 || self.recheck_copies(volume, &leaving, loss),
-                || self.commit(change),
+                || self.commit(change).inspect(|()| self.wait_for_new(&name, &bricks)),
             )
-        })?;
-        self.wait_for_new(&name, &bricks);
-        Ok(())
+        })
     }
 
     /// Puts a brick without replicas back into service. Nothing can be healed onto it, so the configuration stays.

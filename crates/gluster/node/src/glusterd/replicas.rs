@@ -17,7 +17,7 @@ use super::peers::{PeerReply, PeerRequest};
 use super::server::Glusterd;
 pub use fragments::Fragment;
 use inspection::PendingHeals;
-pub use inspection::{Inspection, blames, changelog_key, is_blank};
+pub use inspection::{Inspection, blames, changelog_key, is_blank, unlinked_files, unlinked_path};
 pub use safety::Replica;
 use safety::{Hazard, Presence, check_growth, check_removal};
 
@@ -262,8 +262,18 @@ impl Glusterd {
 
     /// Stops the `leaving` bricks, which a command is removing from the volume, and then calls `recheck` and
     /// `commit`. No write can thus reach those bricks between the safety check and the configuration change.
-    /// Restarts the bricks if either call fails.
+    /// Restarts the bricks if either call fails. The volume's mounts are paused throughout.
     pub(super) fn with_stopped_bricks(
+        &self,
+        volume: &Volume,
+        leaving: &[&Brick],
+        recheck: impl FnOnce() -> Result<(), Refusal>,
+        commit: impl FnOnce() -> Result<(), Refusal>,
+    ) -> Result<(), Refusal> {
+        self.with_paused_mounts(&volume.name, || self.stop_and_commit(volume, leaving, recheck, commit))
+    }
+
+    fn stop_and_commit(
         &self,
         volume: &Volume,
         leaving: &[&Brick],

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use gluster_format::Malformed;
 use gluster_format::dict::{Dict, Value};
-use gluster_format::handshake::{Done, GetSpec, GetSpecReply, PortByBrick, PortByBrickReply};
+use gluster_format::handshake::{Done, GetSpec, GetSpecReply, PAUSE_KEY, PortByBrick, PortByBrickReply};
 use gluster_format::program;
 use gluster_format::rpc::Call;
 use gluster_format::xdr::{Reader, Xdr};
@@ -62,24 +62,27 @@ fn is_local_root(connection: &Connection<Session>) -> bool {
 }
 
 impl ManagementService {
-    fn get_spec(
-        &self,
-        connection: &Arc<Connection<Session>>,
-        mut from: Reader<'_>,
-    ) -> Result<Outcome, Malformed> {
+    fn get_spec(&self, connection: &Arc<Connection<Session>>, request: &GetSpec<'_>) -> Outcome {
         static UNKNOWN: LogLimit = LogLimit::new();
-        let request = GetSpec::read(&mut from)?;
         let key = String::from_utf8_lossy(&request.key).into_owned();
         if !is_local(connection) && self.0.withholds_volfiles() {
-            return Ok(reply_with(&GetSpecReply { result: -1, errno: EACCES, ..GetSpecReply::default() }));
+            return reply_with(&GetSpecReply { result: -1, errno: EACCES, ..GetSpecReply::default() });
         }
         let (pool, is_local) = (self.0.pool(), is_local_root(connection));
         let brick = self.0.brick_of_volfile(&pool, &key).filter(|_| is_local);
+        let mut xdata = Dict::ABSENT;
         let text = match brick {
             Some((volume, brick)) => self.0.served_brick_volfile(volume, brick),
             None => {
                 let text = self.0.client_volfile(&pool, &key, is_local);
-                self.0.watchers.add(connection, &key, is_local, text.as_deref());
+                let state = Dict::deserialize(&request.xdata).ok().and_then(|it| it.number(PAUSE_KEY));
+                if self.0.watchers.add(connection, (&key, is_local), text.as_deref(), state.map(|it| it != 0))
+                {
+                    xdata.push(PAUSE_KEY.as_bytes(), Value::Int(1));
+                } else if !Arc::ptr_eq(&pool, &self.0.pool()) {
+                    // A pause may have ended since `pool` was read, and the mount must not continue with the old bricks.
+                    return self.get_spec(connection, request);
+                }
                 text
             }
         };
@@ -91,12 +94,11 @@ impl ManagementService {
             if UNKNOWN.admits(connection.peer, &name) {
                 tracing::info!("{:?} requested the unknown volfile {name:?}", connection.peer);
             }
-            return Ok(reply_with(&GetSpecReply { result: -1, errno: ENOENT, ..GetSpecReply::default() }));
+            return reply_with(&GetSpecReply { result: -1, errno: ENOENT, ..GetSpecReply::default() });
         };
         let others = pool.peers.iter().filter(|peer| peer.id != self.0.id && !peer.names.is_empty());
         let servers: String =
             others.map(|peer| format!("{}:{} ", peer.name(), self.0.settings.port)).collect();
-        let mut xdata = Dict::ABSENT;
         if !servers.is_empty() {
             xdata.push(b"cluster.brick-vol-servers", Value::text(servers));
         }
@@ -105,12 +107,12 @@ impl ManagementService {
             let (pid_file, _) = self.0.settings.self_heal_paths(volume);
             xdata.push(b"pidfile", Value::text(pid_file.to_string_lossy().as_bytes()));
         }
-        Ok(reply_with(&GetSpecReply {
+        reply_with(&GetSpecReply {
             result: text.len() as i32,
             errno: 0,
             spec: text.into_bytes().into(),
             xdata: xdata.serialize().into(),
-        }))
+        })
     }
 
     /// Handles PORTBYBRICK: returns the port of a running brick of this server.
@@ -139,12 +141,14 @@ impl Service for ManagementService {
         Session::default()
     }
 
-    fn call(&self, connection: &Arc<Connection<Session>>, call: &Call<'_>, from: Reader<'_>) -> Outcome {
+    fn call(&self, connection: &Arc<Connection<Session>>, call: &Call<'_>, mut from: Reader<'_>) -> Outcome {
         let (program, version, procedure) = call.procedure;
         let served = match ((program, version), procedure) {
             (program::DUMP, 1) => Ok(Outcome::Reply(OFFER.dump(), Vec::new())),
             (program::DUMP, 2) | (program::HANDSHAKE, 3 | 5) => Ok(reply_with(&Done::default())),
-            (program::HANDSHAKE, 2) => self.get_spec(connection, from).map_err(|error| error.to_string()),
+            (program::HANDSHAKE, 2) => GetSpec::read(&mut from)
+                .map(|request| self.get_spec(connection, &request))
+                .map_err(|error| error.to_string()),
             // GlusterFS's bricks sign in with their port (`pmap_signin_rsp`). Their command lines already
             // show it.
             (program::PORTMAP, 4 | 5) if is_local(connection) => Ok(Outcome::Reply(vec![0; 8], Vec::new())),

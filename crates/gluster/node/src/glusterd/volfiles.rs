@@ -13,6 +13,12 @@ use gluster_engine::volgen::{self, Trust};
 use super::server::Glusterd;
 use super::store_files;
 
+/// The name of the volume in the volfile id of a mount.
+pub(super) fn mounted_volume(key: &str) -> &str {
+    let key = key.trim_start_matches('/');
+    key.strip_suffix(".tcp-fuse").unwrap_or(key)
+}
+
 impl Glusterd {
     /// The volfile of a client or a daemon. Only root on this server (`is_local`) gets the bricks'
     /// credentials.
@@ -27,7 +33,7 @@ impl Glusterd {
             let path = self.settings.volume_directory(name).join(format!("{name}-shd.vol"));
             return self.stored_or(volume, &path, || volgen::self_heal(volume));
         }
-        let name = key.strip_suffix(".tcp-fuse").unwrap_or(key);
+        let name = mounted_volume(key);
         let volume = pool.volume(name).ok()?;
         let (trust, prefix) = if is_local { (Trust::Trusted, "trusted-") } else { (Trust::Untrusted, "") };
         let path = self.settings.volume_directory(name).join(format!("{prefix}{name}.tcp-fuse.vol"));

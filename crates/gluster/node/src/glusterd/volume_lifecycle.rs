@@ -39,28 +39,15 @@ impl Glusterd {
             force,
             thin_arbiter,
         };
-        self.propose_with_brick_paths(pool, Change::Create(Box::new(new)), &bricks, id, force)?;
+        let change = Change::Create(Box::new(new));
+        self.check_readable_by_all(pool, &change)?;
+        self.with_brick_paths(&bricks, id, force, Phase::Staging, || self.commit(change))?;
         if !self.settings.prefers_ipv6 {
             return Ok(());
         }
         // GlusterFS's clients resolve the bricks' names only in the family that the volfile has.
         let options = vec![("transport.address-family".to_owned(), "inet6".to_owned())];
         self.commit(Change::Set { volume: name, options })
-    }
-
-    /// Prepares the directories of new bricks on their servers, then commits `change` to the pool's
-    /// configuration. Undoes the preparation on failure.
-    pub(super) fn propose_with_brick_paths(
-        &self,
-        pool: &Pool,
-        change: Change,
-        bricks: &[NewBrick],
-        volume_id: Uuid,
-        force: bool,
-    ) -> Result<(), Refusal> {
-        self.check_readable_by_all(pool, &change)?;
-        let step = if matches!(change, Change::Create(_)) { Phase::Staging } else { Phase::PreValidation };
-        self.with_brick_paths(bricks, volume_id, force, step, || self.commit(change))
     }
 
     /// Prepares the bricks' directories on their servers and calls `commit`. Undoes the preparation on

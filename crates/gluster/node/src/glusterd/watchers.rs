@@ -1,12 +1,14 @@
-//! Tracks which volfile each client has fetched, and notifies the client when it changes.
+//! Tracks which volfile each client has fetched, and notifies the client when it changes or should pause.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
 
 use gluster_format::program::Callback;
 use xxhash_rust::xxh64::xxh64;
 
 use super::service::Session;
+use super::volfiles::mounted_volume;
 use gluster_rpc::Connection;
 
 /// A connection and the volfile that it last fetched.
@@ -15,6 +17,16 @@ struct Watcher {
     key: String,
     is_local: bool,
     digest: Option<u64>,
+    /// What the client last reported; `None` if it cannot pause.
+    is_paused: Option<bool>,
+    /// The client is asked to pause until then.
+    pause_ends: Option<Instant>,
+}
+
+impl Watcher {
+    fn should_pause(&self) -> bool {
+        self.pause_ends.is_some_and(|end| Instant::now() < end)
+    }
 }
 
 /// Stands for a volfile, so that a watcher's size does not depend on its volume's.
@@ -31,15 +43,43 @@ impl Watchers {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Records the volfile that a connection has fetched. `text` is `None` if there was no such volfile.
-    pub fn add(&self, connection: &Arc<Connection<Session>>, key: &str, is_local: bool, text: Option<&str>) {
+    /// Records the volfile that a connection has fetched. `text` is `None` if there was no such volfile. Returns whether
+    /// the client should pause.
+    pub fn add(
+        &self,
+        connection: &Arc<Connection<Session>>,
+        (key, is_local): (&str, bool),
+        text: Option<&str>,
+        is_paused: Option<bool>,
+    ) -> bool {
+        let mut all = self.all();
         let watcher = Watcher {
             connection: Arc::clone(connection),
             key: key.to_owned(),
             is_local,
             digest: digest(text),
+            is_paused,
+            pause_ends: all.get(&connection.id).and_then(|known| known.pause_ends),
         };
-        self.all().insert(connection.id, watcher);
+        let should_pause = watcher.should_pause();
+        all.insert(connection.id, watcher);
+        should_pause
+    }
+
+    /// Asks the present mounts of a volume to pause until `end`, or to continue if that is `None`.
+    pub fn set_pause(&self, volume: &str, end: Option<Instant>) {
+        for watcher in self.all().values_mut() {
+            if watcher.is_paused.is_some() && mounted_volume(&watcher.key) == volume {
+                watcher.pause_ends = end;
+                watcher.connection.notify(Callback::FetchSpec, &[]);
+            }
+        }
+    }
+
+    /// The number of a volume's mounts that were asked to pause, and have not confirmed it.
+    pub fn running_mounts(&self, volume: &str) -> usize {
+        let is_running = |it: &&Watcher| it.should_pause() && it.is_paused == Some(false);
+        self.all().values().filter(is_running).filter(|it| mounted_volume(&it.key) == volume).count()
     }
 
     /// Forgets the client on a connection that has closed, so that it is no longer notified of volfile

@@ -14,7 +14,7 @@ use crate::inode::{DIRECTORY, Inode, kind};
 use crate::replicate::{Loc, Replicate, TransactionType};
 
 /// The most components of a path. Damaged gfid handles can form a cycle.
-const DEPTH_MAX: usize = 2048;
+pub(super) const DEPTH_MAX: usize = 2048;
 
 /// The name and gfid of the anonymous inode directory (`use-anonymous-inode`).
 #[derive(Clone, Debug)]

@@ -1,7 +1,7 @@
 //! Decides whether a disperse set can lose a brick: every file must keep enough fragments of one version.
 //!
-//! Fragments can differ only for the root and for inodes that a brick lists as dirty in its heal index. A
-//! stale brick does not know that it is stale, so the dirty inodes of all bricks are looked up on each.
+//! Fragments can differ only for the root, for unlinked open files, and for inodes that a brick lists as dirty in its
+//! heal index. A stale brick does not know that it is stale, so the dirty inodes of all bricks are looked up on each.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -14,7 +14,7 @@ use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::inspection::{EXAMPLES_MAX, disk_path, heal_index, shown_path};
+use super::inspection::{EXAMPLES_MAX, disk_path, heal_index, shown_path, unlinked_files, unlinked_path};
 use super::safety::{Hazard, Replica};
 use crate::glusterd::peers::{PeerReply, PeerRequest};
 use crate::glusterd::server::Glusterd;
@@ -41,10 +41,16 @@ pub enum Fragment {
 
 impl Fragment {
     fn read(root: &Path, gfid: Uuid) -> Self {
-        let path = disk_path(root, gfid.as_bytes());
+        match Self::read_at(&disk_path(root, gfid.as_bytes())) {
+            Self::Absent => Self::read_at(&unlinked_path(root, gfid)),
+            found => found,
+        }
+    }
+
+    fn read_at(path: &Path) -> Self {
         let numbers = |key: &str| {
             let mut value = [0_u8; 16];
-            let len: usize = match rustix::fs::lgetxattr(&path, key, &mut value) {
+            let len: usize = match rustix::fs::lgetxattr(path, key, &mut value) {
                 Err(Errno::NODATA) => return Ok([0; 2]),
                 outcome => outcome?,
             };
@@ -63,10 +69,10 @@ impl Fragment {
     }
 }
 
-/// The lowest [`PAGE_MAX`] inodes above `after` in the heal index of the brick at `root`.
+/// The lowest [`PAGE_MAX`] inodes above `after` that the brick at `root` has in its heal index, or open without a name.
 fn dirty_page(root: &Path, after: Uuid) -> io::Result<BTreeSet<Uuid>> {
     let mut page: BTreeSet<Uuid> = BTreeSet::new();
-    for gfid in heal_index(root)? {
+    for gfid in heal_index(root)?.chain(unlinked_files(root)?) {
         page.extend(Some(gfid?).filter(|gfid| *gfid > after));
         if page.len() > PAGE_MAX {
             page.pop_last();

@@ -8,6 +8,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use gluster_brick::UNLINK_DIRECTORY;
 use gluster_format::brick::{ANONYMOUS_INODE_DIR_PREFIX, GFID2PATH, INTERNAL_DIR, handle};
 use gluster_format::{Gfid, ROOT};
 use rustix::io::Errno;
@@ -100,7 +101,21 @@ impl Inspection {
 
 /// Lists the inodes in a brick's heal index, in no order.
 pub(super) fn heal_index(root: &Path) -> io::Result<impl Iterator<Item = io::Result<Uuid>>> {
-    let entries = list(&root.join(INTERNAL_DIR).join("indices/xattrop"))?;
+    gfids_in(&root.join(INTERNAL_DIR).join("indices/xattrop"))
+}
+
+/// Lists the files of a brick that are unlinked but still open, in no order.
+pub fn unlinked_files(root: &Path) -> io::Result<impl Iterator<Item = io::Result<Uuid>> + use<>> {
+    gfids_in(&root.join(UNLINK_DIRECTORY))
+}
+
+/// The path of a file that is unlinked but still open.
+pub fn unlinked_path(root: &Path, gfid: Uuid) -> PathBuf {
+    root.join(UNLINK_DIRECTORY).join(gfid.to_string())
+}
+
+fn gfids_in(directory: &Path) -> io::Result<impl Iterator<Item = io::Result<Uuid>> + use<>> {
+    let entries = list(directory)?;
     let gfid = |entry: std::fs::DirEntry| Uuid::try_parse_ascii(entry.file_name().as_bytes()).ok();
     Ok(entries.filter_map(move |entry| entry.map(gfid).transpose()))
 }
