@@ -5,6 +5,7 @@
 //! injected between and inside calls. Every result is checked against the `history` of acknowledged
 //! operations. Then the faults stop, and the volume is healed and verified (`final_checks`).
 
+mod administrator;
 mod blocks;
 #[cfg(test)]
 mod cases;
@@ -12,8 +13,11 @@ mod disk;
 mod faults;
 mod final_checks;
 mod fragments;
+mod gate;
 mod generator;
 mod history;
+mod locks;
+mod membership;
 mod mount;
 mod replicas;
 mod runner;

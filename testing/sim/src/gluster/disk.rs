@@ -19,6 +19,17 @@ use descriptor::Open;
 use image::Change;
 pub use image::{Image, Ino, Node, ROOT};
 
+/// How much of a disk is free.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub enum Space {
+    #[default]
+    Ample,
+    /// Less than `storage.reserve`. All system calls still succeed.
+    Reserve,
+    /// Nothing: no inode can be created, and no write can extend a file.
+    Exhausted,
+}
+
 /// A simulated file system. Clones share the same state.
 #[derive(Clone, Debug, Default)]
 pub struct Disk(Arc<Mutex<Recording>>);
@@ -27,6 +38,7 @@ pub struct Disk(Arc<Mutex<Recording>>);
 struct Recording {
     /// The simulated disk's current contents, including changes that have not been synced.
     image: Image,
+    space: Space,
     journal: Vec<Change>,
     /// How many entries of the simulated disk's log of changes survive a power cut. Data writes among them
     /// are still lost if they have not been synced.
@@ -37,6 +49,22 @@ struct Recording {
 }
 
 impl Recording {
+    /// Makes a change, unless it needs space that the disk lacks.
+    fn record_if_it_fits(&mut self, change: Change) -> rustix::io::Result<()> {
+        let needs_space = match &change {
+            Change::Make { .. } => true,
+            Change::Write { file, offset, bytes } => {
+                offset + bytes.len() > self.image.nodes[*file].data.len()
+            }
+            _ => false,
+        };
+        if needs_space && self.space == Space::Exhausted {
+            return Err(rustix::io::Errno::NOSPC);
+        }
+        self.record(change);
+        Ok(())
+    }
+
     fn record(&mut self, change: Change) {
         self.image.apply(&change);
         if let Change::Write { file, .. } = change {
@@ -72,6 +100,10 @@ impl Disk {
     /// Calls `look` with the simulated disk's current contents, including unsynced changes.
     pub fn inspect<T>(&self, look: impl FnOnce(&Image) -> T) -> T {
         look(&self.lock().image)
+    }
+
+    pub fn set_space(&self, space: Space) {
+        self.lock().space = space;
     }
 
     /// The number of system calls that have modified the disk.

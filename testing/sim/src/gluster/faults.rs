@@ -3,6 +3,8 @@
 
 use std::ops::Range;
 
+use super::S;
+use super::disk::Space;
 use super::history::{Id, Key, View};
 use super::mount::DIRECTORIES;
 use super::world::{Connection, Effect, Event, TO_BRICK, TO_CLIENT, World};
@@ -14,6 +16,12 @@ const READ_PERIODS: u64 = 8;
 /// add up to the time after which it counts as stuck.
 const LOST_MOUNTS_MAX: usize = 6;
 
+/// The lengths of a silence: within a lease's term, before and after a recall's timeout, and just within the ping timeout.
+const SILENCES: [u64; 6] = [S / 2, 5 * S, 9 * S, 12 * S, 25 * S, 40 * S];
+
+/// No further silence begins once they have lasted this long together.
+const SILENT_MAX: u64 = 30 * S;
+
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Fault {
     /// One client loses its connection to one brick.
@@ -23,10 +31,14 @@ pub enum Fault {
     KillBrick,
     /// One brick loses power, or all do at once.
     PowerCut,
+    /// Other data fills a brick's disk for a while, or the disks of all bricks.
+    FullDisk,
+    /// The network delivers nothing for less than `network.ping-timeout`, and no connection closes. That excuses no error.
+    Silence,
 }
 
 impl Fault {
-    pub const ALL: [Self; 4] = [Self::Disconnect, Self::KillClient, Self::KillBrick, Self::PowerCut];
+    pub const CRASHES: [Self; 4] = [Self::Disconnect, Self::KillClient, Self::KillBrick, Self::PowerCut];
 }
 
 /// A scripted fault. It is called with each call's trace line, brick and range of disk changes, and returns
@@ -41,11 +53,21 @@ impl World {
         if !self.injects_faults || self.shape.faults.is_empty() || self.rng.below(period) != 0 {
             return;
         }
-        self.had_fault = true;
         let Connection { client, brick: serving, .. } = self.connections[connection];
         let brick =
             if self.rng.chance(50) { serving } else { self.rng.below(self.servers.len() as u64) as usize };
-        match self.rng.pick(&self.shape.faults) {
+        let fault = self.rng.pick(&self.shape.faults);
+        self.had_fault |= fault != Fault::Silence;
+        match fault {
+            // Silences that overlap could add up to more than the ping timeout.
+            Fault::Silence if self.silent_for >= SILENT_MAX || self.now < self.silence_ends + S => {}
+            Fault::Silence => {
+                let time = self.rng.pick(&SILENCES);
+                let (client, brick) = (Some(client), Some(brick));
+                let (client, brick) =
+                    self.rng.pick(&[(client, None), (client, None), (client, brick), (None, brick)]);
+                self.silence(client, brick, time);
+            }
             Fault::Disconnect => self.disconnect(client, brick),
             Fault::KillClient
                 if self.shape.buffers_writes()
@@ -65,6 +87,41 @@ impl World {
                 (0..self.servers.len()).for_each(|brick| self.cut_power(brick))
             }
             Fault::PowerCut => self.cut_power(brick),
+            Fault::FullDisk => {
+                // Deferred operations rely on a disk that takes some time to fill.
+                let is_sudden = self.rng.chance(50) && self.shape.defers_after.is_none();
+                let space = if is_sudden { Space::Exhausted } else { Space::Reserve };
+                let bricks = if self.rng.chance(50) { 0..self.servers.len() } else { brick..brick + 1 };
+                let time = self.rng.below(2 * self.shape.outage);
+                for brick in bricks {
+                    self.set_space(brick, space);
+                    self.schedule_in(time, Event::FreeSpace { brick });
+                }
+            }
+        }
+    }
+
+    /// Holds back all messages between a client and a brick for `time`. `None` stands for all of them.
+    pub fn silence(&mut self, client: Option<usize>, brick: Option<usize>, time: u64) {
+        self.note(|| {
+            format!("== silence of {} ms between client {client:?} and brick {brick:?}", time / super::MS)
+        });
+        (self.silence_ends, self.silent_for) = (self.now + time, self.silent_for + time);
+        let is_hit = |it: &&mut Connection| {
+            client.is_none_or(|c| c == it.client) && brick.is_none_or(|b| b == it.brick)
+        };
+        for arrival in self.connections.iter_mut().filter(is_hit).flat_map(|it| &mut it.arrivals) {
+            *arrival = self.silence_ends.max(*arrival);
+        }
+    }
+
+    pub fn set_space(&mut self, brick: usize, space: Space) {
+        self.note(|| format!("== the free space of b{brick} is {space:?}"));
+        self.had_full_disk |= space != Space::Ample;
+        self.servers[brick].disk.set_space(space);
+        // A disk that is exhausted has filled too quickly for the brick's periodic check.
+        if let Some(served) = self.servers[brick].brick.as_ref().filter(|_| space != Space::Exhausted) {
+            served.check_reserve();
         }
     }
 
@@ -130,6 +187,7 @@ impl World {
         }
         self.note(|| format!("== c{client} is killed"));
         self.effects.push((client, Effect::Killed));
+        self.locks.forget_client(client);
         (0..self.servers.len()).for_each(|brick| self.disconnect(client, brick));
         let horizon = self.horizon(client);
         self.history.abandon(client, horizon);

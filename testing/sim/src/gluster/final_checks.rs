@@ -16,7 +16,7 @@ const ROUNDS_MAX: u32 = 8;
 
 impl Runner {
     pub fn check_at_rest(&mut self) {
-        self.heal_marked(self.shape.bricks());
+        self.heal_marked(self.remaining_bricks());
         self.heal_unmarked();
         let has_shrunk: bool = self.shape.rebalance.is_some()
             && self.finish_rebalance()
@@ -92,7 +92,7 @@ impl Runner {
             replica: brick % self.shape.replicas(),
         };
         let sweep = self.run_job(self.shape.healer(), "healing", async move |mount| {
-            mount.volume.heal(place, is_full).await
+            mount.volume().heal(place, is_full).await
         });
         self.world.lock().note(|| format!("== sweep of b{brick}, full {is_full}: {sweep:?}"));
         self.wait(20 * MS);
@@ -180,8 +180,12 @@ impl Runner {
             for subvolume in 0..self.shape.subvolumes {
                 self.crawl(self.shape.bricks_of(subvolume).start + round % self.shape.replicas(), true);
             }
-            self.heal_marked(self.shape.bricks());
+            self.heal_marked(self.remaining_bricks());
         }
+    }
+
+    fn remaining_bricks(&self) -> usize {
+        self.shape.bricks() - usize::from(self.world.lock().has_lost_subvolume) * self.shape.replicas()
     }
 }
 

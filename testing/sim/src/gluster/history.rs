@@ -145,13 +145,14 @@ fn fixed_point(search: impl Fn(&mut Memo) -> Vec<Id>) -> Vec<Id> {
 pub struct History {
     operations: Vec<Operation>,
     is_distributed: bool,
+    has_removals: bool,
     /// The names for which self-heal has sent a MKDIR with a mode other than the initial one, with that mode.
     mkdir_modes: BTreeSet<(Key, Id)>,
 }
 
 impl History {
     pub const fn new(is_distributed: bool) -> Self {
-        Self { operations: Vec::new(), is_distributed, mkdir_modes: BTreeSet::new() }
+        Self { operations: Vec::new(), is_distributed, has_removals: false, mkdir_modes: BTreeSet::new() }
     }
 
     /// Whether a simulated operation's change to a name may have reached only some subvolumes. That can leave
@@ -173,6 +174,9 @@ impl History {
 
     pub fn begin(&mut self, client: usize, now: u64, writes: Vec<(Key, Value)>) -> Id {
         let (id, span) = (self.operations.len() as Id + 1, now..u64::MAX);
+        self.has_removals |= writes
+            .iter()
+            .any(|write| matches!(write, (Key::Name(..), Value::Is(NOTHING) | Value::MovedTo(_))));
         self.operations.push(Operation {
             id,
             client,
@@ -260,6 +264,11 @@ impl History {
         self.operations.iter().filter_map(move |operation| {
             operation.writes.iter().find(|(other, _)| *other == key).map(|(_, value)| (operation, *value))
         })
+    }
+
+    /// Whether any operation has tried to remove or rename a name.
+    pub const fn has_removals(&self) -> bool {
+        self.has_removals
     }
 
     pub fn is_written(&self, key: Key) -> bool {

@@ -1,10 +1,11 @@
 //! A simulated client process. Its changes are recorded in the history, and its reads are checked against it.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::ops::Range;
 use std::pin::pin;
+use std::rc::Rc;
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
@@ -13,8 +14,10 @@ use gluster_client::{
 };
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
+use gluster_format::volfile;
 
 use super::blocks::{BLOCKS, writer};
+use super::gate::Gate;
 use super::history::{Id, Key, NOTHING, Value, View, id};
 use super::transport::SimTransport;
 use super::world::World;
@@ -43,9 +46,15 @@ impl Found {
     }
 }
 
+/// The number of an open file, which is unique in a run.
+pub type Fd = u32;
+
 pub struct Mount {
     transport: SimTransport,
-    pub volume: FileSystem,
+    volume: RefCell<Rc<FileSystem>>,
+    subvolumes: Cell<usize>,
+    pub gate: Gate,
+    files: RefCell<BTreeMap<Fd, Arc<Handle>>>,
     pub caller: Caller<'static>,
     /// References that keep a simulated client's inodes, and the state cached in them, alive as the kernel's
     /// inode cache would.
@@ -54,29 +63,86 @@ pub struct Mount {
     pub seen: RefCell<BTreeMap<Key, Id>>,
 }
 
+fn file_system(transport: &SimTransport, graph: &Graph, spawner: &Spawner) -> Rc<FileSystem> {
+    let number = |brick: &volfile::Volume| brick.get("remote-subvolume")?.parse().ok();
+    let bricks: Option<Vec<usize>> = graph.bricks.iter().map(number).collect();
+    let volume = Arc::new(Volume::new(graph, &bricks.expect("numbers"), Arc::new(transport.clone())));
+    let defers_after: Option<u32> = {
+        let world: &mut World = &mut transport.world.lock();
+        world.links[transport.client].volume = Arc::downgrade(&volume);
+        world.shape.defers_after
+    };
+    let resources: Resources =
+        Resources { spawner: spawner.clone(), buffers: Arc::new(transport.clone()), defers_after };
+    Rc::new(FileSystem::new(graph, volume, &resources))
+}
+
 impl Mount {
     pub fn new(transport: SimTransport, graph: &Graph, spawner: &Spawner) -> Self {
-        let bricks: Vec<usize> = (0..graph.bricks.len()).collect();
-        let volume = Arc::new(Volume::new(graph, &bricks, Arc::new(transport.clone())));
-        let defers_after: Option<u32> = {
-            let world: &mut World = &mut transport.world.lock();
-            world.links[transport.client].volume = Arc::downgrade(&volume);
-            world.shape.defers_after
-        };
-        let resources: Resources =
-            Resources { spawner: spawner.clone(), buffers: Arc::new(transport.clone()), defers_after };
         Self {
+            volume: file_system(&transport, graph, spawner).into(),
+            subvolumes: graph.subvolumes.len().into(),
             transport,
-            volume: FileSystem::new(graph, volume, &resources),
+            gate: Gate::default(),
+            files: RefCell::default(),
             caller: Caller::default(),
             inodes: RefCell::default(),
             seen: RefCell::default(),
         }
     }
 
+    /// The current graph. Neither it nor its inodes and handles may be kept across a sleep.
+    pub fn volume(&self) -> Rc<FileSystem> {
+        Rc::clone(&self.volume.borrow())
+    }
+
+    pub fn subvolumes(&self) -> usize {
+        self.subvolumes.get()
+    }
+
+    /// Moves the cached inodes and open files of a paused client to a new graph.
+    pub async fn switch_graph(&self, graph: &Graph, spawner: &Spawner) {
+        let volume = file_system(&self.transport, graph, spawner);
+        let before = self.volume.replace(Rc::clone(&volume));
+        self.subvolumes.set(graph.subvolumes.len());
+        let adopt = |(id, inode): (Id, Arc<Inode>)| Some((id, volume.adopt(&before, &inode)?));
+        self.inodes.replace(self.inodes.take().into_iter().filter_map(adopt).collect());
+        for (fd, old) in self.files.take() {
+            match volume.adopt_open(&before, &old).await {
+                Ok(handle) => drop(self.files.borrow_mut().insert(fd, handle)),
+                Err(errno) => self.check_file_error_has_cause(id(&old.inode.gfid), errno),
+            }
+        }
+    }
+
+    pub fn add_file(&self, handle: Arc<Handle>) -> Fd {
+        let world = &mut *self.world();
+        world.serial += 1;
+        self.files.borrow_mut().insert(world.serial, handle);
+        world.serial
+    }
+
+    /// Fails if the file could not be moved to the current graph.
+    pub fn handle(&self, fd: Fd) -> Result<Arc<Handle>, Errno> {
+        self.files.borrow().get(&fd).cloned().ok_or(Errno::STALE)
+    }
+
+    pub fn remove_file(&self, fd: Fd) -> Result<Arc<Handle>, Errno> {
+        self.files.borrow_mut().remove(&fd).ok_or(Errno::STALE)
+    }
+
+    /// The inode in the current graph that the kernel knows as `found`.
+    pub async fn refresh(&self, found: &Found) -> Result<Found, Errno> {
+        let inode = match self.cached_inode(found.id()) {
+            Some(known) => known.inode,
+            None => self.volume().resolve(found.inode.gfid).await?,
+        };
+        Ok(Found { inode, at: found.at })
+    }
+
     /// Completes the buffered changes of the client's previous process, whose applications have died with it.
     pub async fn replay(&self) {
-        self.volume
+        self.volume()
             .replay(self.transport.inherited_buffers())
             .await
             .into_iter()
@@ -109,7 +175,9 @@ impl Mount {
     }
 
     pub async fn sleep(&self, time: u64) {
+        self.gate.leave();
         self.transport.sleep(Duration::from_nanos(time)).await.expect("timers fire");
+        self.gate.enter().await;
     }
 
     /// Returns a function that says which writes a simulated read starting now must reflect. After a fault on
@@ -139,7 +207,21 @@ impl Mount {
     pub fn check_error_has_cause(&self, errno: Errno) {
         let world = self.world();
         world.note(|| format!("-- c{} gets {errno:?}", self.transport.client));
-        assert!(world.had_fault || REFUSALS.contains(&errno), "{errno:?} without a fault");
+        let is_refusal = REFUSALS.contains(&errno)
+            && (world.history.has_removals() || !matches!(errno, Errno::NOENT | Errno::STALE));
+        assert!(world.had_fault || is_refusal, "{errno:?} without a fault");
+    }
+
+    /// Asserts that a fault explains an error on an open file. So does the file's removal, if that takes its shards or the
+    /// destination of its migration.
+    pub fn check_file_error_has_cause(&self, file: Id, errno: Errno) {
+        self.check_error_has_cause(errno);
+        let world = self.world();
+        let has_other_inodes = world.shape.shard_bytes.is_some() || world.shape.rebalance.is_some();
+        assert!(
+            world.had_fault || has_other_inodes && world.history.is_condemned(file),
+            "{errno:?} on the open file #{file} without a fault"
+        );
     }
 
     /// Runs a simulated file system operation and logs it for the consistency checker. `writes` lists the
@@ -191,7 +273,7 @@ impl Mount {
 
     pub async fn look_up_root(&self) -> Result<Found, Errno> {
         let at = self.now();
-        Ok(self.cache_inode(self.volume.root(&self.caller).await?.0, at))
+        Ok(self.cache_inode(self.volume().root(&self.caller).await?.0, at))
     }
 
     /// Returns the simulated volume's root directory. Like the kernel, this client looks it up only once.
@@ -205,7 +287,7 @@ impl Mount {
     pub async fn lookup(&self, parent: &Found, name: char) -> Result<Option<Found>, Errno> {
         let at = self.now();
         let (key, view, epoch) = (Key::Name(parent.id(), name), View::since(at), self.transport.epoch());
-        match self.volume.lookup(&self.caller, &parent.inode, &[name as u8]).await {
+        match self.volume().lookup(&self.caller, &parent.inode, &[name as u8]).await {
             Ok((inode, attributes)) => {
                 self.observe("lookup", key, view, id(&inode.gfid));
                 self.observe_attributes("lookup", &inode, view, &attributes);
@@ -227,7 +309,8 @@ impl Mount {
     /// Whether a lookup that began at `epoch` may have missed a file on an unreachable subvolume, because a power cut or
     /// an interrupted rename has left it without a link file.
     fn may_overlook(&self, key: Key, view: View, epoch: u64) -> bool {
-        let had_outage = self.transport.epoch() != epoch || !self.volume.unavailable_subvolumes().is_empty();
+        let had_outage =
+            self.transport.epoch() != epoch || !self.volume().unavailable_subvolumes().is_empty();
         let world = self.world();
         had_outage
             && world.shape.subvolumes > 1
@@ -255,7 +338,7 @@ impl Mount {
 
     pub async fn stat(&self, found: &Found) -> Result<(), Errno> {
         let view = self.view(found);
-        let attributes = self.volume.attributes(&self.caller, &found.inode).await?;
+        let attributes = self.volume().attributes(&self.caller, &found.inode).await?;
         self.observe_attributes("stat", &found.inode, view(), &attributes);
         self.get_xattrs(found).await
     }
@@ -278,7 +361,7 @@ impl Mount {
         let view = self.view(found);
         let block_bytes: u32 = self.world().shape.block_bytes;
         let bytes: u32 = (blocks.end - blocks.start) * block_bytes;
-        let read = self.volume.read(&self.caller, handle, self.offset(blocks.start), bytes).await?;
+        let read = self.volume().read(&self.caller, handle, self.offset(blocks.start), bytes).await?;
         for (nth, at) in (0..).zip(blocks) {
             self.observe("read", Key::Block(found.id(), at), view(), writer(read.bytes(), nth, block_bytes));
         }
@@ -287,9 +370,9 @@ impl Mount {
 
     /// Makes a simulated application open, read and close a file.
     pub async fn cat(&self, found: &Found) -> Result<(), Errno> {
-        let handle = self.volume.open(&self.caller, Arc::clone(&found.inode), 0).await?;
+        let handle = self.volume().open(&self.caller, Arc::clone(&found.inode), 0).await?;
         let read = self.read(found, &handle).await;
-        self.volume.release(&handle).await;
+        self.volume().release(&handle).await;
         read
     }
 
@@ -297,7 +380,7 @@ impl Mount {
     /// operations. Returns each one-letter name with the inode that READDIRPLUS would supply.
     pub async fn list(&self, directory: &Found) -> Result<Vec<(char, Option<Id>)>, Errno> {
         let view = self.view(directory);
-        let listing = self.volume.open_dir(Arc::clone(&directory.inode))?;
+        let listing = self.volume().open_dir(Arc::clone(&directory.inode))?;
         let mut names = Vec::new();
         let mut more = Ok(true);
         while more == Ok(true) {
@@ -306,13 +389,13 @@ impl Mount {
                 assert_eq!(named.name.len(), 1, "{} is listed", named.name.escape_ascii());
                 names.push((
                     char::from(named.name[0]),
-                    self.volume.inode_of_entry(named).map(|inode| id(&inode.gfid)),
+                    self.volume().inode_of_entry(named).map(|inode| id(&inode.gfid)),
                 ));
                 true
             };
-            more = self.volume.read_dir(&self.caller, &listing, from, take).await;
+            more = self.volume().read_dir(&self.caller, &listing, from, take).await;
         }
-        self.volume.close_dir(&listing).await;
+        self.volume().close_dir(&listing).await;
         more?;
         // A listing comes from one brick, and nothing marks a brick that has lost names in a power cut.
         if self.world().had_power_cut && self.world().injects_faults {

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use gluster_brick::UNLINK_DIRECTORY;
 use gluster_format::brick;
 
 use super::blocks::{BLOCKS, NUMBER_BYTES, number, writer};
@@ -153,6 +154,15 @@ impl World {
         };
         (0..self.servers.len())
             .any(|brick| !self.shape.is_arbiter(brick) && self.servers[brick].disk.inspect(keeps).is_some())
+    }
+
+    /// The files, other than link files, that `brick` keeps only because they are open.
+    pub fn unlinked_files(&self, brick: usize) -> Vec<Id> {
+        self.servers[brick].disk.inspect(|image| {
+            let directory = image.find(ROOT, UNLINK_DIRECTORY.as_bytes()).expect("the brick has run");
+            let nodes = image.nodes[directory].entries.iter().map(|entry| &image.nodes[entry.inode]);
+            nodes.filter(|node| node.mode & 0o7777 != 0o1000).filter_map(id_of).collect()
+        })
     }
 
     /// The inodes of which `brick` has a copy.

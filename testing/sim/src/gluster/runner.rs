@@ -1,5 +1,6 @@
 //! Drives a simulation run, and schedules the clients' tasks.
 
+use std::cell::RefCell;
 use std::rc::Rc;
 
 use futures_executor::LocalPool;
@@ -42,7 +43,9 @@ impl Process {
         let replayed: Shared<LocalBoxFuture<'static, ()>> = self.replayed.clone();
         self.spawn(async move {
             replayed.await;
+            mount.gate.enter().await;
             job(&mount).await;
+            mount.gate.leave();
             drop(running);
         });
     }
@@ -59,7 +62,7 @@ pub struct Runner {
 impl Runner {
     pub fn new(world: &SharedWorld) -> Self {
         let shape = world.lock().shape.clone();
-        let graph = Graph::read(&shape.volfile(Phase::Before)).expect("a volfile");
+        let graph = Graph::read(&shape.volfile(Phase::Before, 0)).expect("a volfile");
         let mut stage = Self { world: world.clone(), shape, graph, processes: Vec::new() };
         stage.processes = (0..stage.shape.clients()).map(|client| Some(stage.process(client))).collect();
         stage
@@ -78,11 +81,15 @@ impl Runner {
     }
 
     pub fn run(&mut self, scenario: impl FnOnce(&mut Self)) {
-        (0..self.shape.bricks()).for_each(|brick| self.world.lock().boot(brick));
+        for member in (0..self.shape.subvolumes).flat_map(|subvolume| self.shape.members(subvolume, 0)) {
+            self.world.lock().start_brick(member.brick);
+        }
         self.world.lock().tick_leases(0);
         self.wait(self.shape.outage);
         scenario(self);
         self.world.lock().injects_faults = false;
+        let silence_ends = self.world.lock().silence_ends;
+        while self.step(silence_ends) {}
         self.await_buffers();
         if self.world.lock().write_buffers.lost_mounts() > 0 {
             // A mount's background heal may be waiting for its delegations, with locks that a crawl needs.
@@ -107,6 +114,9 @@ impl Runner {
         self.prepare();
         self.world.lock().injects_faults = true;
         (0..self.shape.clients()).for_each(|client| self.start_jobs(client));
+        if self.shape.change.is_some() {
+            self.change_bricks_meanwhile();
+        }
         self.finish("the workload");
     }
 
@@ -124,7 +134,9 @@ impl Runner {
         });
         self.await_buffers();
         self.wait(40 * MS);
-        if self.shape.rebalance.is_some() || self.shape.shard_bytes.is_some() && self.shape.shards_late {
+        let is_outdated =
+            self.shape.rebalance.is_some() || self.shape.shard_bytes.is_some() && self.shape.shards_late;
+        if is_outdated && self.shape.change.is_none() {
             self.remount(Phase::During);
         }
         let mut world = self.world.lock();
@@ -136,8 +148,27 @@ impl Runner {
     /// Gives all simulated GlusterFS clients, which must be idle, the volfile from before, during or after an
     /// `add-brick` or `remove-brick`, as `phase` selects. Their connections and leases are kept.
     pub fn remount(&mut self, phase: Phase) {
-        self.graph = Graph::read(&self.shape.volfile(phase)).expect("a volfile");
+        self.load_volfile(phase);
         self.mount_again();
+    }
+
+    pub fn load_volfile(&mut self, phase: Phase) {
+        let done = self.world.lock().commands_done;
+        self.graph = Graph::read(&self.shape.volfile(phase, done)).expect("a volfile");
+    }
+
+    fn running(&self, client: usize) -> &Process {
+        self.processes[client].as_ref().expect("the client runs")
+    }
+
+    pub fn mount(&self, client: usize) -> &Mount {
+        &self.running(client).mount
+    }
+
+    /// A job that switches a paused client to the volfile that was loaded last.
+    pub fn graph_switch(&self, client: usize) -> impl AsyncFnOnce(&Mount) + use<> {
+        let (graph, spawner) = (self.graph.clone(), self.running(client).spawner.clone());
+        async move |mount: &Mount| mount.switch_graph(&graph, &spawner).await
     }
 
     /// Empties the caches of all clients, which must be idle.
@@ -156,7 +187,10 @@ impl Runner {
         if client < self.shape.mounts {
             (0..self.shape.programs).for_each(|_| process.start(Mount::work));
         } else if client == self.shape.rebalancer() {
-            process.start(rebalance_meanwhile);
+            // Otherwise the administrator starts it.
+            if self.shape.change.is_none() {
+                process.start(rebalance_meanwhile);
+            }
         } else if self.shape.heals_early {
             process.start(heal_periodically);
         }
@@ -164,7 +198,7 @@ impl Runner {
     }
 
     /// Polls the async tasks of a simulated GlusterFS client until all of them are blocked.
-    fn poll(&mut self, client: usize) {
+    pub fn poll(&mut self, client: usize) {
         let Some(process) = &mut self.processes[client] else { return };
         loop {
             process.pool.run_until_stalled();
@@ -193,10 +227,10 @@ impl Runner {
                     self.start_jobs(client);
                 }
                 (Effect::Connected, Some(process)) => {
-                    process.start(async |mount| mount.volume.reopen().await)
+                    process.start(async |mount| mount.volume().reopen().await)
                 }
                 (Effect::Contended(gfid, domain), Some(process)) => {
-                    process.mount.volume.yield_lock(&gfid, &domain);
+                    process.mount.volume().yield_lock(&gfid, &domain);
                 }
                 _ => {}
             }
@@ -213,11 +247,40 @@ impl Runner {
     /// Runs the simulation until every GlusterFS client is alive and has finished the work that was started
     /// on it. Panics on a timeout, with `what` in the message.
     pub fn finish(&mut self, what: &str) {
-        let until = self.world.lock().now + JOB_TIMEOUT;
         let is_idle = |process: &Process| Rc::strong_count(&process.jobs) == 1;
-        while !self.processes.iter().all(|process| process.as_ref().is_some_and(is_idle)) {
+        self.run_until(what, |runner| runner.processes.iter().all(|it| it.as_ref().is_some_and(is_idle)));
+    }
+
+    pub fn run_until(&mut self, what: &str, is_done: impl Fn(&Self) -> bool) {
+        let start = self.world.lock().now;
+        while !is_done(self) {
+            let until = start + JOB_TIMEOUT + self.world.lock().silent_for;
             assert!(self.step(until), "{what} does not come to an end");
         }
+    }
+
+    /// Starts a job that no pause stops.
+    pub fn start_beside(&mut self, client: usize, job: impl AsyncFnOnce(&Mount) + 'static) {
+        let mount = Rc::clone(&self.running(client).mount);
+        self.running(client).spawn(async move { job(&mount).await });
+        self.poll(client);
+    }
+
+    /// Runs a job that no pause stops, and returns its result without waiting for other jobs.
+    pub fn run_beside<T: 'static>(
+        &mut self,
+        client: usize,
+        what: &str,
+        job: impl AsyncFnOnce(&Mount) -> T + 'static,
+    ) -> T {
+        let result = Rc::new(RefCell::new(None));
+        let slot = Rc::clone(&result);
+        self.start_beside(client, async move |mount| {
+            let done = job(mount).await;
+            slot.replace(Some(done));
+        });
+        self.run_until(what, |_| result.borrow().is_some());
+        result.take().expect("the job is done")
     }
 
     /// Starts the async function `job` on a simulated GlusterFS client. Does nothing if that client has been
@@ -252,9 +315,13 @@ async fn heal_periodically(mount: &Mount) {
             return;
         }
         let subvolume = mount.random(shape.subvolumes as u64) as usize;
-        let replica = mount.random(shape.replicas() as u64) as usize;
+        let replicas = shape.members(subvolume, mount.world().commands_done).len();
+        let replica = mount.random(replicas as u64) as usize;
+        if subvolume >= mount.subvolumes() {
+            continue;
+        }
         // Failures are found again by the final checks.
-        let _ = mount.volume.heal(BrickPosition { subvolume, replica }, mount.random(10) == 0).await;
+        let _ = mount.volume().heal(BrickPosition { subvolume, replica }, mount.random(10) == 0).await;
     }
 }
 
@@ -270,7 +337,7 @@ pub async fn rebalance(mount: &Mount) -> Result<u64, Errno> {
     };
     let progress = RebalanceProgress::default();
     mount.world().is_rebalanced = false;
-    let failures = mount.volume.rebalance(&plan, &progress).await.map(|()| progress.failures.into_inner());
+    let failures = mount.volume().rebalance(&plan, &progress).await.map(|()| progress.failures.into_inner());
     mount.world().is_rebalanced = failures == Ok(0);
     failures
 }

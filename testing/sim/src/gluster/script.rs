@@ -9,6 +9,10 @@
 //! | `c0 GetXattr #1` | an action on the inode that operation 1 has created, without a lookup |
 //! | `c0 Write a w0 t1 r s m` | writes block 0, truncates to one block, reads, syncs, changes the mode |
 //! | `c0 Write a p z1` | pauses for 200 ms with the file open; checks that block 1 holds zeros |
+//! | `c0 Write a l`, `c0 Write a L` | tries to lock the file, or waits for the lock; unlocks it if it is locked |
+//! | `change`, `commit` | the next command of the shape's change of bricks, or `remove-brick commit`, with files open |
+//! | `silence c0 12` | nothing passes between the client and the bricks for 12 s, and no connection closes |
+//! | `fill b1`, `reserve b1` | a disk has no free space, or only its reserve, until `mend` |
 //! | `c2 heal b0`, `c2 heal b0 full` | an index or full crawl |
 //! | `remount`, `c3 rebalance` | switches to the volfile with the added or removed subvolume; runs the rebalance |
 //! | `cut b1`, `cut b1 c0`, `mend` | all clients lose a brick, or one does; `mend` restores all connections |
@@ -32,7 +36,9 @@ use rustix::fs::AtFlags;
 use uuid::Uuid;
 
 use super::blocks::NUMBER_BYTES;
+use super::disk::Space;
 use super::faults::FaultTrigger;
+use super::locks::LockRequest;
 use super::mount::Mount;
 use super::runner::{Runner, rebalance};
 use super::shape::{Phase, Replication, Shape};
@@ -64,6 +70,8 @@ pub fn volume(subvolumes: usize, replication: Replication) -> Shape {
         writes_behind: false,
         defers_after: None,
         is_hasty: false,
+        change: None,
+        takes_locks: false,
         ..Shape::new(0)
     }
 }
@@ -131,6 +139,8 @@ impl Runner {
                 "on" | "within" => is_complete &= self.world.lock().arm_fault(step),
                 "until" => is_complete &= self.wait_for(words[1..].join(" ")),
                 "wait" => self.wait(words[1].parse::<u64>().expect("a number") * MS),
+                "change" => self.run_command(),
+                "commit" => self.commit_removal(),
                 "remount" => self.remount(Phase::During),
                 "c0" | "c1" | "c2" | "c3" => {
                     let step: String = step.into();
@@ -182,7 +192,7 @@ impl World {
     /// Executes one command of a simulation script, such as a fault or a disk sync. `call` is the call being
     /// served, if any, given as its brick and its range of disk changes.
     fn apply_step(&mut self, step: &str, call: Option<(usize, Range<usize>)>) {
-        self.had_fault |= !step.starts_with("sync") && step != "mend";
+        self.had_fault |= !step.starts_with("sync") && !step.starts_with("silence") && step != "mend";
         match step.split(' ').collect::<Vec<_>>()[..] {
             ["sync"] => {
                 self.servers.iter().for_each(|server| server.disk.write_back());
@@ -201,7 +211,19 @@ impl World {
                 let root = self.servers[number(brick)].disk.mount();
                 root.unlink(path.as_bytes(), AtFlags::empty()).expect("a file");
             }
-            ["mend"] => self.restore_connections(),
+            ["mend"] => {
+                self.restore_connections();
+                if self.had_full_disk {
+                    (0..self.servers.len()).for_each(|brick| self.set_space(brick, Space::Ample));
+                }
+            }
+            ["silence", client, seconds] => self.silence(
+                Some(number(client)),
+                None,
+                seconds.parse::<u64>().expect("a number") * 1000 * MS,
+            ),
+            ["fill", brick] => self.set_space(number(brick), Space::Exhausted),
+            ["reserve", brick] => self.set_space(number(brick), Space::Reserve),
             ["cut", brick, ref only @ ..] => {
                 for client in
                     (0..self.links.len()).filter(|client| only.iter().all(|only| number(only) == *client))
@@ -243,7 +265,7 @@ impl Mount {
             ["heal", brick, ref full @ ..] => {
                 let (brick, replicas) = (number(brick), self.world().shape.replicas());
                 let place = BrickPosition { subvolume: brick / replicas, replica: brick % replicas };
-                let failures: u64 = self.volume.heal(place, !full.is_empty()).await?.failed;
+                let failures: u64 = self.volume().heal(place, !full.is_empty()).await?.failed;
                 if failures == 0 { Ok(()) } else { Err(Errno::AGAIN) }
             }
             ["List"] => self.list(&self.look_up_root().await?).await.map(drop),
@@ -256,6 +278,7 @@ impl Mount {
                     "t" => FileOp::Truncate(number(word) as u32),
                     "s" => FileOp::Sync { data_only: false },
                     "p" => FileOp::Pause,
+                    "l" | "L" => FileOp::Lock(LockRequest { is_exclusive: true, waits: *word == "L" }),
                     "m" => FileOp::Metadata(Action::Chmod),
                     "z" => FileOp::ExpectZeros(number(word) as u32),
                     _ => FileOp::Read,

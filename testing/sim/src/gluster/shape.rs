@@ -9,6 +9,7 @@ use gluster_erasure::CHUNK_BYTES;
 use super::MS;
 use super::blocks::NUMBER_BYTES;
 use super::faults::Fault;
+use super::membership::BrickChange;
 use super::workload::Action;
 use crate::rng::Rng;
 
@@ -56,6 +57,8 @@ pub struct Shape {
     pub mounts_heal: bool,
     /// `granular-entry-heal` is on.
     pub is_granular: bool,
+    /// `use-anonymous-inode` is on.
+    pub parks_inodes: bool,
     /// The number of clients that run applications. The self-heal daemon and the rebalance process get the
     /// next client numbers.
     pub mounts: usize,
@@ -89,10 +92,34 @@ pub struct Shape {
     pub defers_after: Option<u32>,
     /// Applications hardly pause, and close many files at once, so that deferred operations pile up.
     pub is_hasty: bool,
+    /// What the administrator changes while files are open. No fault is injected then, so no call may fail.
+    pub change: Option<BrickChange>,
+    /// Applications lock the files that they have open.
+    pub takes_locks: bool,
 }
 
 impl Shape {
     pub fn new(seed: u64) -> Self {
+        let (mut shape, rng) = (Self::with_crashes(seed), &mut Rng::new(seed, 7));
+        shape.takes_locks = rng.chance(25);
+        match rng.below(100) {
+            0..15 => {
+                shape.change = Some(BrickChange::pick(&shape, rng));
+                shape.takes_locks |= rng.chance(40);
+                shape.actions.extend([Action::Write].repeat(shape.actions.len() / 2));
+                shape.faults.clear();
+            }
+            15..25 => {
+                shape.faults.retain(|_| rng.chance(30));
+                shape.faults.push(Fault::FullDisk);
+            }
+            25..35 => shape.faults = vec![Fault::Silence],
+            _ => {}
+        }
+        shape
+    }
+
+    fn with_crashes(seed: u64) -> Self {
         use Replication::{Arbiter, Single, Three, TwoAuto, TwoFixed};
         let rng = &mut Rng::new(seed, 1);
         let replication =
@@ -105,7 +132,7 @@ impl Shape {
         let subvolumes = if replication == Single { rng.pick(&[2, 3]) } else { rng.pick(&[1, 1, 1, 1, 2]) };
         let rebalance = (subvolumes > 1 && rng.chance(35))
             .then(|| rng.pick(&[Rebalance::AddBrick, Rebalance::RemoveBrick]));
-        let faults: Vec<Fault> = Fault::ALL.into_iter().filter(|_| rng.chance(45)).collect();
+        let faults: Vec<Fault> = Fault::CRASHES.into_iter().filter(|_| rng.chance(45)).collect();
         let some_bricks = rng.next();
         // A stream of its own, so that the other choices of a seed do not depend on these.
         let sharding = &mut Rng::new(seed, 3);
@@ -116,6 +143,7 @@ impl Shape {
             leasing: rng.pick(&[0, u64::MAX, u64::MAX, some_bricks]),
             mounts_heal: rng.chance(15),
             is_granular: rng.chance(70),
+            parks_inodes: true,
             mounts: rng.pick(&[1, 2, 2, 3]),
             programs: rng.pick(&[1, 1, 2]),
             steps: rng.within(5, 24),
@@ -131,8 +159,10 @@ impl Shape {
             locks_eagerly: true,
             quorum_count: 0,
             writes_behind: Rng::new(seed, 5).chance(80),
-            defers_after: Rng::new(seed, 6).pick(&[None, Some(0), Some(0), Some(0), Some(2)]),
+            defers_after: Rng::new(seed, 6).pick(&[None, None, Some(0), Some(0), Some(2)]),
             is_hasty: false,
+            change: None,
+            takes_locks: false,
         };
         let dispersal: &mut Rng = &mut Rng::new(seed, 4);
         if dispersal.chance(30) {
@@ -218,10 +248,6 @@ impl Shape {
         self.writes_behind && self.leasing != 0 && self.shard_bytes.is_none()
     }
 
-    pub fn is_arbiter(&self, brick: usize) -> bool {
-        self.replication == Replication::Arbiter && brick % 3 == 2
-    }
-
     pub const fn healer(&self) -> usize {
         self.mounts
     }
@@ -238,8 +264,8 @@ impl Shape {
         client < self.mounts && self.leasing >> brick & 1 == 1
     }
 
-    /// The client volfile for `phase`, as `glusterd` would generate it.
-    pub fn volfile(&self, phase: Phase) -> String {
+    /// The client volfile for `phase` after `done` commands of the change of bricks, as `glusterd` would generate it.
+    pub fn volfile(&self, phase: Phase, done: usize) -> String {
         let is_short = matches!(
             (self.rebalance, phase),
             (Some(Rebalance::AddBrick), Phase::Before) | (Some(Rebalance::RemoveBrick), Phase::After)
@@ -247,13 +273,17 @@ impl Shape {
         let heals = self.mounts_heal;
         let (mut text, mut subvolumes) = (String::new(), Vec::new());
         for subvolume in 0..self.subvolumes - usize::from(is_short) {
+            let members = self.members(subvolume, done);
             let bricks: Vec<String> =
-                self.bricks_of(subvolume).map(|brick| format!("v-client-{brick}")).collect();
-            text.extend(
-                bricks.iter().map(|name| format!("volume {name}\n type protocol/client\nend-volume\n")),
-            );
+                members.iter().map(|member| format!("v-client-{}", member.id)).collect();
+            for (name, member) in bricks.iter().zip(&members) {
+                text += &format!(
+                    "volume {name}\n type protocol/client\n option remote-subvolume {}\nend-volume\n",
+                    member.brick
+                );
+            }
             let quorum = match self.replication {
-                Replication::Single => {
+                _ if bricks.len() == 1 => {
                     subvolumes.extend(bricks);
                     continue;
                 }
@@ -270,17 +300,16 @@ impl Shape {
                     subvolumes.push(format!("v-disperse-{subvolume}"));
                     continue;
                 }
-                Replication::TwoFixed => "fixed\n option quorum-count 2",
-                Replication::Arbiter => "auto\n option arbiter-count 1",
-                Replication::TwoAuto | Replication::Three => "auto",
+                _ => self.quorum_options(bricks.len()),
             };
             text += &format!(
                 "volume v-replicate-{subvolume}\n type cluster/replicate\n option afr-pending-xattr {}\n \
-                 option granular-entry-heal {}\n option use-anonymous-inode yes\n option volume-id {VOLUME_ID}\n \
+                 option granular-entry-heal {}\n option use-anonymous-inode {}\n option volume-id {VOLUME_ID}\n \
                  option data-self-heal {heals}\n option metadata-self-heal {heals}\n option entry-self-heal {heals}\n \
                  option data-self-heal-window-size 1\n option quorum-type {quorum}\n subvolumes {}\nend-volume\n",
                 bricks.join(","),
                 self.is_granular,
+                self.parks_inodes,
                 bricks.join(" ")
             );
             subvolumes.push(format!("v-replicate-{subvolume}"));
@@ -315,6 +344,7 @@ impl fmt::Display for Shape {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} x {:?}, {} steps, {:?}", self.subvolumes, self.replication, self.steps, self.faults)?;
         self.rebalance.iter().try_for_each(|rebalance| write!(f, ", {rebalance:?}"))?;
+        self.change.iter().try_for_each(|change| write!(f, ", {change:?}"))?;
         self.shard_bytes.iter().try_for_each(|bytes| write!(f, ", shards of {bytes}"))?;
         if self.is_dispersed() {
             write!(f, ", blocks of {}", self.block_bytes)?;

@@ -120,7 +120,11 @@ impl Runner {
     /// Looks up a name, as a real mount does soon after its start, and waits for the deletions that this resumes.
     pub fn resume_deletions(&mut self) {
         let found: Result<(), Errno> = self.run_job(0, "resuming deletions", async |mount| {
-            mount.volume.lookup(&mount.caller, &mount.root().await?.inode, &[FILES[0] as u8]).await.map(drop)
+            mount
+                .volume()
+                .lookup(&mount.caller, &mount.root().await?.inode, &[FILES[0] as u8])
+                .await
+                .map(drop)
         });
         self.world.lock().note(|| format!("== deletions resume: {found:?}"));
         self.wait(4 * S);

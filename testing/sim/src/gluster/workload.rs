@@ -7,7 +7,8 @@ use rustix::fs::OFlags;
 
 use super::blocks::{BLOCKS, contents};
 use super::history::{Id, Key, NOTHING, Value, View, id};
-use super::mount::{DIRECTORIES, FILES, Found, MODE, Mount};
+use super::locks::LockRequest;
+use super::mount::{DIRECTORIES, FILES, Fd, Found, MODE, Mount};
 use super::xattrs::Attribute;
 use super::{MS, S};
 
@@ -80,6 +81,8 @@ pub enum FileOp {
     },
     /// A simulated application reads or changes the open file's attributes, long after it looked the file up.
     Metadata(Action),
+    /// Releases the file's lock if it has one, and otherwise requests one.
+    Lock(LockRequest),
     Pause,
     /// Reads a block that must hold zeros, although the history would also allow a failed write's data.
     ExpectZeros(u32),
@@ -159,7 +162,16 @@ impl Mount {
             Action::Chmod | Action::Stat => self.random(4) == 0,
             _ => action.is_on_xattrs() && self.random(4) == 0,
         };
-        self.act_on(action, &self.entry(is_directory).await?, None, None).await
+        let mut entry = self.entry(is_directory).await?;
+        if self.world().shape.change.is_some() && self.random(2) == 0 {
+            // The kernel uses a cached name, which may be older than the graph.
+            self.pause(6 * MS).await;
+            entry.parent = self.refresh(&entry.parent).await?;
+            if let Some(found) = &mut entry.found {
+                *found = self.refresh(found).await?;
+            }
+        }
+        self.act_on(action, &entry, None, None).await
     }
 
     /// Makes a simulated application perform `action` on `entry`. `second` is the new name for a link or
@@ -171,7 +183,7 @@ impl Mount {
         second: Option<Entry>,
         uses: Option<&[FileOp]>,
     ) -> Result<(), Errno> {
-        let (volume, caller) = (&self.volume, &self.caller);
+        let (volume, caller) = (&self.volume(), &self.caller);
         let is_directory = DIRECTORIES.contains(&entry.name[0].into());
         let Some(found) = &entry.found else {
             return if is_directory { self.mkdir(entry).await } else { self.create(entry, uses).await };
@@ -186,7 +198,7 @@ impl Mount {
         match action {
             Action::Write => {
                 let handle = volume.open(caller, Arc::clone(&found.inode), OFlags::RDWR.bits()).await?;
-                self.use_file(found, &handle, uses).await
+                self.use_file(found, handle, uses).await
             }
 
             Action::Unlink => self
@@ -211,7 +223,7 @@ impl Mount {
             Action::Truncate => {
                 let blocks = self.random(BLOCKS.into()) as u32;
                 let run =
-                    async |_| self.volume.truncate(&self.caller, &found.inode, self.offset(blocks)).await;
+                    async |_| self.volume().truncate(&self.caller, &found.inode, self.offset(blocks)).await;
                 self.record(truncation(found, blocks), run).await.map(drop)
             }
             Action::Chmod => self.chmod(found).await,
@@ -228,7 +240,9 @@ impl Mount {
         let flags = OFlags::CREATE | OFlags::RDWR | self.world().rng.pick(&[OFlags::EXCL, OFlags::empty()]);
         let at = self.now();
         let run = async |_| {
-            self.volume.create(&self.caller, &entry.parent.inode, &entry.name, flags.bits(), (MODE, 0)).await
+            self.volume()
+                .create(&self.caller, &entry.parent.inode, &entry.name, flags.bits(), (MODE, 0))
+                .await
         };
         let (own, (handle, _)) = self.record(vec![(entry.key, Value::Own)], run).await?;
         let mut before = NOTHING;
@@ -238,13 +252,13 @@ impl Mount {
             before = id(&handle.inode.gfid);
         }
         self.observe("create", entry.key, View::since(at), before);
-        self.use_file(&self.cache_inode(Arc::clone(&handle.inode), at), &handle, uses).await
+        self.use_file(&self.cache_inode(Arc::clone(&handle.inode), at), handle, uses).await
     }
 
     async fn mkdir(&self, entry: &Entry) -> Result<(), Errno> {
         let at = self.now();
         let run =
-            async |_| self.volume.mkdir(&self.caller, &entry.parent.inode, &entry.name, (MODE, 0)).await;
+            async |_| self.volume().mkdir(&self.caller, &entry.parent.inode, &entry.name, (MODE, 0)).await;
         let (_, (inode, _)) = self.record(vec![(entry.key, Value::Own)], run).await?;
         self.observe("mkdir", entry.key, View::since(at), NOTHING);
         self.cache_inode(inode, at);
@@ -254,7 +268,7 @@ impl Mount {
     async fn link(&self, file: &Found, new: Entry) -> Result<(), Errno> {
         let Entry { parent, name, key, found: None } = new else { return Ok(()) };
         let at = self.now();
-        let run = async |_| self.volume.link(&self.caller, &file.inode, &parent.inode, &name).await;
+        let run = async |_| self.volume().link(&self.caller, &file.inode, &parent.inode, &name).await;
         self.record(vec![(key, Value::Is(file.id()))], run).await?;
         self.observe("link", key, View::since(at), NOTHING);
         Ok(())
@@ -267,7 +281,7 @@ impl Mount {
             return Ok(());
         }
         let run = async |_| {
-            self.volume
+            self.volume()
                 .rename(&self.caller, (&old.parent.inode, &old.name), (&new.parent.inode, &new.name))
                 .await
         };
@@ -278,15 +292,21 @@ impl Mount {
     async fn chmod(&self, found: &Found) -> Result<(), Errno> {
         let run = async |own| {
             let changes = SetAttributes { mode: Some(MODE ^ own), ..SetAttributes::default() };
-            match self.volume.buffer_attributes(&self.caller, &found.inode, &changes) {
+            match self.volume().buffer_attributes(&self.caller, &found.inode, &changes) {
                 Some(expected) => Ok(expected),
-                None => self.volume.set_attributes(&self.caller, &found.inode, &changes).await,
+                None => self.volume().set_attributes(&self.caller, &found.inode, &changes).await,
             }
         };
         self.record(vec![(Key::Mode(found.id()), Value::Own)], run).await.map(drop)
     }
 
     fn random_use(&self) -> FileOp {
+        if self.world().shape.takes_locks && self.random(3) == 0 {
+            return FileOp::Lock(LockRequest {
+                is_exclusive: self.random(4) != 0,
+                waits: self.random(2) == 0,
+            });
+        }
         let at = self.random(BLOCKS.into()) as u32;
         let action: Action = {
             let world = &mut *self.world();
@@ -307,23 +327,30 @@ impl Mount {
     async fn use_file(
         &self,
         file: &Found,
-        handle: &Arc<Handle>,
+        handle: Arc<Handle>,
         uses: Option<&[FileOp]>,
     ) -> Result<(), Errno> {
+        let fd = self.add_file(handle);
         // The first write is never buffered.
-        let uses_max: u64 = if self.world().shape.buffers_writes() { 8 } else { 4 };
+        let uses_max: u64 =
+            if self.world().shape.buffers_writes() || self.world().shape.takes_locks { 8 } else { 4 };
         let is_hasty: bool = self.world().shape.is_hasty;
+        let random_count =
+            || if is_hasty && self.random(2) == 0 { self.random(2) } else { 1 + self.random(uses_max) };
         let mut unconfirmed: Vec<Id> = Vec::new();
-        for turn in 0..uses.map_or_else(|| if is_hasty && self.random(2) == 0 { self.random(2) } else { 1 + self.random(uses_max) } as usize, <[FileOp]>::len) {
+        for turn in 0..uses.map_or_else(|| random_count() as usize, <[FileOp]>::len) {
             let how = uses.map_or_else(|| self.random_use(), |uses| uses[turn]);
-            if let Err(errno) = self.use_once(file, handle, how, &mut unconfirmed).await {
-                self.check_error_has_cause(errno);
+            match self.use_once((fd, file.at), how, &mut unconfirmed).await {
+                Err(errno) if matches!(how, FileOp::Metadata(_)) => self.check_error_has_cause(errno),
+                Err(errno) => self.check_file_error_has_cause(file.id(), errno),
+                Ok(()) => {}
             }
             // Occasionally pause for longer than a client keeps an idle eager lock.
             self.pause(if self.random(30) == 0 { 3 * S } else { self.think_time(3 * MS) }).await;
         }
-        let flushed = self.volume.flush(&self.caller, handle).await;
-        self.volume.release(handle).await;
+        let flushed = self.volume().flush(&self.caller, &*self.handle(fd)?).await;
+        self.unlock(fd).await;
+        self.volume().release(&*self.remove_file(fd)?).await;
         flushed.map(|()| self.confirm(&unconfirmed))
     }
 
@@ -339,14 +366,16 @@ impl Mount {
 
     async fn use_once(
         &self,
-        file: &Found,
-        handle: &Arc<Handle>,
+        (fd, found_at): (Fd, u64),
         how: FileOp,
         unconfirmed: &mut Vec<Id>,
     ) -> Result<(), Errno> {
-        let (volume, caller) = (&self.volume, &self.caller);
+        let (volume, caller) = (&self.volume(), &self.caller);
+        let handle = &self.handle(fd)?;
+        let file = &Found { inode: Arc::clone(&handle.inode), at: found_at };
         let offset = |at| self.offset(at);
         match how {
+            FileOp::Lock(request) => self.toggle_lock(fd, request).await,
             FileOp::Read => self.read(file, handle).await,
             FileOp::Pause => {
                 self.sleep(200 * MS).await;

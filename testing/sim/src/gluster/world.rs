@@ -9,7 +9,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use futures_channel::oneshot;
-use gluster_brick::{Brick, BrickConfig, Call, Client, ClientId, PendingReply, Policy, TICK, Upcall};
+use gluster_brick::{
+    Brick, BrickConfig, Call, Client, ClientId, CompoundError, PendingReply, Policy, TICK, Upcall,
+};
 use gluster_client::{InFlightCall, RawReply, Session, Task, Volume};
 use gluster_format::Gfid;
 use gluster_format::fop::Request;
@@ -18,9 +20,10 @@ use gluster_format::program::Fop;
 use gluster_format::rpc::Caller;
 use gluster_format::xdr::Reader;
 
-use super::disk::Disk;
+use super::disk::{Disk, Space};
 use super::faults::FaultTrigger;
 use super::history::{History, Id, Key};
+use super::locks::HeldLocks;
 use super::shape::{Shape, VOLUME_ID};
 use super::write_buffers::WriteBuffers;
 use super::{MS, trace};
@@ -60,6 +63,10 @@ pub enum Event {
         brick: usize,
     },
     Boot {
+        brick: usize,
+    },
+    /// A full disk has space again.
+    FreeSpace {
         brick: usize,
     },
     ClearLandfill {
@@ -105,6 +112,8 @@ const LANDFILL_INTERVAL: u64 = gluster_brick::LANDFILL_INTERVAL.as_millis() as u
 pub struct Server {
     pub disk: Disk,
     pub brick: Option<Brick>,
+    /// The brick is not part of the volume at the moment, and does not start.
+    pub is_stopped: bool,
 }
 
 /// A simulated client's record of its connections to the bricks.
@@ -134,6 +143,11 @@ pub struct World {
     pub spawned: Vec<(usize, Task)>,
     pub history: History,
     pub write_buffers: WriteBuffers,
+    pub locks: HeldLocks,
+    /// The number of commands of the change of bricks that have been run.
+    pub commands_done: usize,
+    /// `remove-brick commit` has run during the workload.
+    pub has_lost_subvolume: bool,
     /// The simulated operation that is currently running. Its number is embedded in any gfid that is
     /// generated.
     pub creator: Option<Id>,
@@ -150,6 +164,10 @@ pub struct World {
     /// At least one fault has been injected.
     pub had_fault: bool,
     pub had_power_cut: bool,
+    pub had_full_disk: bool,
+    /// The end of the latest silence, and the total length of all.
+    pub silence_ends: u64,
+    pub silent_for: u64,
     /// The bricks to which some client has lost a connection.
     pub disturbed: BTreeSet<usize>,
     /// The inodes that a simulated brick had removed before it lost power. They are remembered because the
@@ -179,11 +197,11 @@ impl SharedWorld {
             now: 0,
             rng: Rng::new(seed, 2),
             queue: Queue::default(),
-            servers: (0..shape.bricks()).map(|_| Server::default()).collect(),
+            servers: (0..shape.servers()).map(|_| Server::default()).collect(),
             connections: Vec::new(),
             links: vec![
                 Links {
-                    to: vec![None; shape.bricks()],
+                    to: vec![None; shape.servers()],
                     epoch: 0,
                     is_alive: true,
                     volume: Weak::new()
@@ -194,6 +212,9 @@ impl SharedWorld {
             spawned: Vec::new(),
             history: History::new(shape.subvolumes > 1),
             write_buffers: WriteBuffers::default(),
+            locks: HeldLocks::default(),
+            commands_done: 0,
+            has_lost_subvolume: false,
             creator: None,
             rebalance_wakes_at: 0,
             is_rebalanced: false,
@@ -202,6 +223,9 @@ impl SharedWorld {
             injects_faults: false,
             had_fault: false,
             had_power_cut: false,
+            had_full_disk: false,
+            silence_ends: 0,
+            silent_for: 0,
             disturbed: BTreeSet::new(),
             uncreated: Vec::new(),
             once_removed: Vec::new(),
@@ -291,6 +315,7 @@ impl World {
             }
             Event::Connect { client, brick } => self.connect(client, brick),
             Event::Boot { brick } => self.boot(brick),
+            Event::FreeSpace { brick } => self.set_space(brick, Space::Ample),
             Event::ClearLandfill { brick } => {
                 if let Some(served) = &self.servers[brick].brick {
                     served.clear_landfill().expect("a working disk");
@@ -312,7 +337,7 @@ impl World {
         let Connection { client, brick, peer: Some(peer), .. } = &self.connections[connection] else {
             return;
         };
-        let Server { disk, brick: Some(served) } = &self.servers[*brick] else { return };
+        let Server { disk, brick: Some(served), .. } = &self.servers[*brick] else { return };
         let before = disk.changes();
         let call = Call { caller: &message.caller, client: peer };
         let mut fills_landfill: bool = false;
@@ -329,6 +354,14 @@ impl World {
         let (client, brick) = (*client, *brick);
         let line = || format!("c{client}>b{brick} {}", trace::format_call(message, answer.reply.as_deref()));
         self.note(line);
+        if matches!(broken, Some(CompoundError::Revoked)) && self.silent_for > 0 {
+            self.note(|| format!("== b{brick} disconnects c{client}, which has used a revoked lease"));
+            self.had_fault = true;
+            self.notify(answer.upcalls);
+            self.grant(answer.unblocked);
+            self.end_at_brick(connection);
+            return self.send(connection, TO_CLIENT, Event::EndAtClient(connection));
+        }
         assert!(broken.is_none(), "b{brick} disconnects c{client}: {broken:?}");
         let mut hasher = DefaultHasher::new();
         (self.trace_hash, self.now, connection, message.arguments.len(), changes.end).hash(&mut hasher);
@@ -398,7 +431,20 @@ impl World {
         }
     }
 
-    pub fn boot(&mut self, brick: usize) {
+    pub fn start_brick(&mut self, brick: usize) {
+        self.servers[brick].is_stopped = false;
+        self.boot(brick);
+    }
+
+    pub fn stop_brick(&mut self, brick: usize) {
+        self.servers[brick].is_stopped = true;
+        self.kill_brick(brick);
+    }
+
+    fn boot(&mut self, brick: usize) {
+        if self.servers[brick].is_stopped || self.servers[brick].brick.is_some() {
+            return;
+        }
         let options = BrickConfig {
             directory: format!("/brick{brick}").into(),
             volume_id: VOLUME_ID,
@@ -411,7 +457,9 @@ impl World {
         let policy =
             Policy { is_arbiter: self.shape.is_arbiter(brick), contention_interval, ..Policy::default() };
         let server = &mut self.servers[brick];
-        server.brick = Some(Brick::open_on(server.disk.mount(), options, policy).expect("a brick starts"));
+        let served = Brick::open_on(server.disk.mount(), options, policy).expect("a brick starts");
+        served.check_reserve();
+        server.brick = Some(served);
         self.note(|| format!("== b{brick} boots"));
         for client in 0..self.links.len() {
             let delay = self.rng.below(self.shape.outage / 2);

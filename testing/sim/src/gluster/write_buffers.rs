@@ -1,7 +1,7 @@
 //! The mounts' write-behind buffers, which survive the death of a process but not a power cut of its machine.
 //!
 //! A buffered change counts as acknowledged like any other. It may fail only after a brick's power cut, which
-//! may also undo an unsynced change that the brick has acknowledged, or if the file is being removed.
+//! may also undo an unsynced change that the brick has acknowledged, if the file is being removed, or on a full disk.
 
 use std::collections::BTreeMap;
 
@@ -154,7 +154,11 @@ impl Buffer for SimBuffer {
         world.note(|| format!("-- c{client} gives up {operations:?}: {errno:?}"));
         let is_removed: bool =
             !is_entry && matches!(errno, Errno::NOENT | Errno::STALE) && world.history.is_condemned(file);
-        assert!(is_exposed || is_removed, "c{client} loses a buffered change of #{file}: {errno:?}");
+        let lacks_space = !is_entry && errno == Errno::NOSPC && world.had_full_disk;
+        assert!(
+            is_exposed || is_removed || lacks_space,
+            "c{client} loses a buffered change of #{file}: {errno:?}"
+        );
         let end: u64 = world.horizon(client);
         operations.into_iter().for_each(|id| world.history.end(id, end, false));
     }

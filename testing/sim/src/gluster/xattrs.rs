@@ -30,7 +30,7 @@ impl Mount {
     pub async fn set_xattr(&self, found: &Found, attribute: Attribute) -> Result<(), Errno> {
         let name: &[u8] = attribute.name().as_bytes();
         let run = async |own: Id| {
-            self.volume.set_xattr(&self.caller, &found.inode, name, Some(&own.to_be_bytes()), 0).await
+            self.volume().set_xattr(&self.caller, &found.inode, name, Some(&own.to_be_bytes()), 0).await
         };
         self.record(vec![(Key::Xattr(found.id(), attribute), Value::Own)], run).await.map(drop)
     }
@@ -38,7 +38,7 @@ impl Mount {
     pub async fn remove_xattr(&self, found: &Found, attribute: Attribute) -> Result<(), Errno> {
         let (key, name) = (Key::Xattr(found.id(), attribute), attribute.name().as_bytes());
         let view = self.view(found);
-        let run = async |_| self.volume.set_xattr(&self.caller, &found.inode, name, None, 0).await;
+        let run = async |_| self.volume().set_xattr(&self.caller, &found.inode, name, None, 0).await;
         let removed = self.record(vec![(key, Value::Is(NOTHING))], run).await;
         if matches!(removed, Err(Errno::NODATA)) {
             self.observe("removexattr", key, view(), NOTHING);
@@ -55,7 +55,7 @@ impl Mount {
             }
             let view = self.view(found);
             let value: Id =
-                match self.volume.xattrs(&self.caller, &found.inode, attribute.name().as_bytes()).await {
+                match self.volume().xattrs(&self.caller, &found.inode, attribute.name().as_bytes()).await {
                     Err(Errno::NODATA) => NOTHING,
                     values => number(&values?[0].1),
                 };

@@ -11,12 +11,12 @@ use rustix::fs::{
 };
 use rustix::io::{Errno, Result};
 
-use super::Disk;
 use super::image::{Change, Image, Ino, Name, Node, ROOT};
+use super::{Disk, Space};
 
 const BLOCK_BYTES: u64 = 4096;
 
-/// The number of blocks and of inodes that statvfs reports, all of them always free.
+/// The number of blocks and of inodes that statvfs reports.
 const CAPACITY: u64 = 1 << 20;
 
 #[derive(Debug)]
@@ -38,8 +38,7 @@ impl Open {
     fn change(&self, plan: impl FnOnce(&Image) -> Result<Change>) -> Result<()> {
         let mut disk = self.disk.lock();
         let change = plan(&disk.image)?;
-        disk.record(change);
-        Ok(())
+        disk.record_if_it_fits(change)
     }
 
     fn size(&self) -> u64 {
@@ -92,11 +91,11 @@ impl Descriptor for Open {
         match disk.image.find(self.inode, path) {
             Ok(directory) if flags.contains(OFlags::TMPFILE) => {
                 disk.image.directory(directory)?;
-                disk.record(make(None, FileType::RegularFile, mode, 0, &[]));
+                disk.record_if_it_fits(make(None, FileType::RegularFile, mode, 0, &[]))?;
             }
             Err(Errno::NOENT) if flags.contains(OFlags::CREATE) => {
                 let name = disk.image.new_name(self.inode, path)?;
-                disk.record(make(Some(name), FileType::RegularFile, mode, 0, &[]));
+                disk.record_if_it_fits(make(Some(name), FileType::RegularFile, mode, 0, &[]))?;
             }
             Ok(_) if flags.contains(OFlags::CREATE | OFlags::EXCL) => return Err(Errno::EXIST),
             found => {
@@ -131,12 +130,17 @@ impl Descriptor for Open {
     }
 
     fn statvfs(&self) -> Result<StatVfs> {
+        let free = match self.disk.lock().space {
+            Space::Ample => CAPACITY,
+            Space::Reserve => CAPACITY / 200,
+            Space::Exhausted => 0,
+        };
         Ok(StatVfs {
             f_bsize: BLOCK_BYTES,
             f_frsize: BLOCK_BYTES,
             f_blocks: CAPACITY,
-            f_bfree: CAPACITY,
-            f_bavail: CAPACITY,
+            f_bfree: free,
+            f_bavail: free,
             f_files: CAPACITY,
             f_ffree: CAPACITY,
             f_favail: CAPACITY,
@@ -304,7 +308,7 @@ impl Descriptor for Open {
         }
         let offset = if self.flags.contains(OFlags::APPEND) { self.size() } else { offset } as usize;
         if !bytes.is_empty() {
-            self.disk.lock().record(Change::Write { file: self.inode, offset, bytes: bytes.to_vec() });
+            self.change(|_| Ok(Change::Write { file: self.inode, offset, bytes: bytes.to_vec() }))?;
         }
         if self.flags.intersects(OFlags::SYNC) {
             self.sync(SyncScope::Data)?;
