@@ -26,6 +26,8 @@ const SCRIPT_TIME_MAX: Duration = Duration::from_secs(240);
 /// A build during the run does not change them.
 pub struct Stage {
     segment: Segment,
+    /// The user's tree. Unlike the copy, it gains no files while tests run.
+    tree: PathBuf,
 }
 
 impl Stage {
@@ -40,7 +42,7 @@ impl Stage {
         fs::copy(&program, stage.join("lockstep"))
             .with_context(|| format!("cannot copy {}", program.display()))?;
         fs::write(stage.join("check.sh"), include_str!("check.sh"))?;
-        Ok(Self { segment })
+        Ok(Self { segment, tree: tree.to_owned() })
     }
 
     /// A name for the results of an implementation, which changes with its program and with the tests.
@@ -50,8 +52,8 @@ impl Stage {
             (Implementation::Original, Product::Gluster) => "/usr/sbin/glusterfsd".into(),
             (Implementation::Original, Product::Gfs2) => qemu::kernel()?,
         };
-        let script = format!("cd {STAGE}/suite && cat \"$0\" common/* tests/generic/[0-9]* | cksum");
-        let sum = output(Command::new("sh").args(["-c", &script]).arg(program))?;
+        let script = r#"cat "$0" common/* tests/generic/[0-9]* | cksum"#;
+        let sum = output(Command::new("sh").args(["-c", script]).arg(program).current_dir(&self.tree))?;
         Ok(format!("{}-{}", implementation.word(), sum.split(' ').next().unwrap_or_default()))
     }
 
