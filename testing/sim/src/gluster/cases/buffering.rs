@@ -28,6 +28,12 @@ fn buffered_writes_avoid_a_brick_that_has_lost_the_delegation() {
 }
 
 #[test]
+fn buffered_writes_and_locks_outlast_a_silence() {
+    let script = "c0 Write a l w0 w1 w2 p w0 p s &; wait 100 &; silence c0 25 &; c1 Write a L r w1";
+    check(&buffering(Three), script);
+}
+
+#[test]
 fn prefetched_data_follows_changes() {
     check(
         &buffering(TwoAuto),

@@ -306,6 +306,7 @@ fn the_only_good_copy_outlasts_its_name_if_its_brick_has_missed_a_link() {
             "c0 Write a w0; c0 Write c; cut b0; c0 Link a b; mend; cut b1; c0 Write a w0 s; mend
              c0 {removal}; c1 Read b !"
         );
+        check(&Shape { parks_inodes: false, ..volume(1, Arbiter) }, &script);
         check(&volume(1, Arbiter), &script);
     }
 }

@@ -159,7 +159,7 @@ impl Replicate {
     }
 
     /// Prepares the removal of one of a file's names. If the bricks with good data have missed a hard link, they would
-    /// lose the file and leave that link with stale copies, so one of them parks it.
+    /// lose the file and leave that link with stale copies, so one of them parks it, or else gets the link.
     /// Returns the bricks on which to [record the removal](Self::record_removal).
     pub async fn prepare_removal(&self, file: &Inode) -> Result<BrickSet, Errno> {
         let lookups: Vec<Result<BrickCopy, Errno>> = self.copies_if_degraded(file).await;
@@ -184,7 +184,10 @@ impl Replicate {
         if let Some((brick, copy)) = good().next().filter(|_| has_missed_link)
             && let Ok(job) = self.start_heal_job(file.gfid)
         {
-            Box::pin(self.park(&job, brick, copy)).await?;
+            match self.self_heal.uses_anonymous_inodes() {
+                true => drop(Box::pin(self.park(&job, brick, copy)).await?),
+                false => Box::pin(self.heal_missed_link(brick, file.gfid)).await?,
+            }
         }
         Ok(tombstones::survivors(&lookups))
     }

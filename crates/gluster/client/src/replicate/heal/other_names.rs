@@ -3,14 +3,35 @@
 use futures_util::future::join;
 use gluster_format::Gfid;
 
-use super::{BrickCopy, HealJob};
+use super::{Absence, BrickCopy, HealJob};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::healer_client::Dentry;
 use crate::inode::FILE;
 use crate::replicate::{Loc, Replicate, TransactionType};
 
+/// The most names of one file that are healed before one of them is removed.
+const LINKS_MAX: usize = 64;
+
 impl Replicate {
+    /// Heals the names that other bricks have for a file, until `brick` has a second one or none of them has. Fails with
+    /// ENOTCONN if that cannot be achieved now.
+    pub(super) async fn heal_missed_link(&self, brick: usize, gfid: Gfid) -> Result<(), Errno> {
+        let own = self.locate(brick, gfid).await;
+        for _ in 0..LINKS_MAX {
+            let copies = self.lookup_copies(Loc::Inode(gfid)).await;
+            let is_linked = |at: &usize| copies[*at].as_ref().is_ok_and(|it| it.attributes.nlink > 1);
+            let Some(holder) = self.all().iter().find(is_linked).filter(|_| !is_linked(&brick)) else {
+                return Ok(());
+            };
+            let other = self.healer(holder).locate(gfid, |entry| Some(entry) == own.as_ref()).await;
+            let (parent, name) = other.filter(|other| Some(other) != own.as_ref()).ok_or(Errno::NOTCONN)?;
+            self.fill_path(parent, Absence::Unexplained).await;
+            self.heal_name(parent, &name).await.map_err(|_| Errno::NOTCONN)?;
+        }
+        Err(Errno::NOTCONN)
+    }
+
     /// Whether a brick is down, and a connected one other than `sink` has the inode `gfid` under a name that may not last.
     /// Its name on `sink` may then be the last, which only the absent brick can tell.
     pub(in crate::replicate) async fn may_be_last_name(&self, sink: usize, gfid: Gfid) -> bool {
