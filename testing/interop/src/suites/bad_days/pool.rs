@@ -124,9 +124,14 @@ impl<'a> Pool<'a> {
 
     /// Waits until `gluster volume WORDS status` reports that all servers have completed their migration.
     pub fn await_migration(&self, words: &str) -> anyhow::Result<()> {
+        // On a busy machine, GlusterFS's glusterd can miss the last report of its rebalance process.
+        let or_logged = match (self.trial.side, self.servers.len()) {
+            (Side::Original, 1) => " || grep 'Rebalance is completed' /var/log/glusterfs/v-rebalance.log",
+            _ => "",
+        };
         self.servers[0].wait_for(&format!(
             "status=$(gluster volume {words} status); echo \"$status\"
-            case $status in *'in progress'*) false;; *completed*) true;; *) false;; esac"
+            case $status in *'in progress'*) false;; *completed*) true;; *) false;; esac{or_logged}"
         ))
     }
 
