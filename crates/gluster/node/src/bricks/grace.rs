@@ -6,6 +6,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use gluster_brick::{Brick, Client, PendingReply};
+use gluster_format::lease::RECALL_TIMEOUT;
 use gluster_format::write_delegation::GRACE_MIN;
 use gluster_format::{Gfid, ping_timeout};
 use gluster_rpc::Connection;
@@ -38,8 +39,8 @@ pub(super) fn set_ping_timeout(connection: &Connection<Session>, brick: &Brick, 
     let (session, timeout) = (connection.session(), ping_timeout::retention(seconds));
     session.ping_timeout.0.store(seconds, Relaxed);
     brick.set_ping_timeout(&session.client, timeout);
-    // A Unix socket cannot be silent.
-    let _ = connection.set_timeout(timeout + ping_timeout::RESUME_MARGIN);
+    // Leases end with the connection, and must outlast the client's trust in them. A Unix socket cannot be silent.
+    let _ = connection.set_timeout(RECALL_TIMEOUT.max(timeout + ping_timeout::RESUME_MARGIN));
 }
 
 impl BrickService {
