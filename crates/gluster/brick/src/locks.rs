@@ -7,6 +7,7 @@
 mod clear;
 mod dump;
 mod entry;
+mod expired;
 mod file_access;
 mod owner;
 mod posix;
@@ -19,7 +20,7 @@ use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use gluster_format::fop::{EntryLockCommand, Lk, LockCommand, LockKind, LockRange};
+use gluster_format::fop::{EntryLockCommand, Lk, LockCommand, LockKind, LockRange, RETAKE_LOCK};
 use gluster_format::{Gfid, lock_domain};
 use rustix::io::Errno;
 
@@ -28,6 +29,7 @@ pub use owner::{ClientId, Owner, PendingReply};
 pub use posix::PosixLock;
 
 use entry::EntryLock;
+use expired::ExpiredLocks;
 use posix::PosixLocks;
 use queue::Queue;
 use range::{InodeLock, Range};
@@ -100,6 +102,7 @@ struct LockTable {
     /// The number of granted and blocked locks per client.
     counts: HashMap<ClientId, usize>,
     mounts: HashMap<ClientId, u64>,
+    expired: ExpiredLocks,
 }
 
 /// The lock table of a brick. It has an entry only for inodes with granted or blocked locks.
@@ -208,7 +211,10 @@ impl Locks {
         let (client, is_acquiring) = (owner.client, kind != LockKind::Unlock);
         let mount = self.table().mounts.get(&client).copied();
         let requested = PosixLock { owner, range, kind, pid: requested.pid, fd, mount, is_mandatory };
-        self.with_inode(gfid, client, is_acquiring, |inode| match command {
+        if request.xdata.contains(RETAKE_LOCK) && self.table().expired.is_broken(&gfid, &requested) {
+            return Err(Errno::AGAIN);
+        }
+        let outcome = self.with_inode(gfid, client, is_acquiring, |inode| match command {
             LockCommand::Get => {
                 Ok((LockResult::Done(Vec::new()), inode.posix.conflicting(&requested).cloned()))
             }
@@ -216,10 +222,15 @@ impl Locks {
                 if preempts {
                     inode.posix.preempt(&requested);
                 }
-                let verdict = inode.posix.set(requested, command == LockCommand::SetWait, pending_reply)?;
+                let verdict =
+                    inode.posix.set(requested.clone(), command == LockCommand::SetWait, pending_reply)?;
                 Ok((verdict, None))
             }
-        })
+        })?;
+        if is_acquiring && command != LockCommand::Get {
+            self.table().expired.note_lock(&gfid, &requested);
+        }
+        Ok(outcome)
     }
 
     /// Cancels an owner's blocked POSIX lock requests for exactly this range, and returns their pending
@@ -271,7 +282,14 @@ impl Locks {
         let mut table = self.table();
         table.counts.remove(&client);
         table.mounts.remove(&client);
-        for inode in table.inodes.values_mut() {
+        let LockTable { inodes, expired, .. } = &mut *table;
+        for (gfid, inode) in inodes {
+            for (lock, _) in
+                inode.posix.all().filter(|(it, is_held)| *is_held && it.mount.is_some() && is_gone(&it.owner))
+            {
+                let is_awaited = inode.posix.all().any(|(other, _)| other.conflicts(lock));
+                expired.add(*gfid, lock.clone(), is_awaited);
+            }
             for queue in inode.inodelks.values_mut() {
                 unblocked.extend(queue.remove(|lock| is_gone(&lock.owner)));
             }

@@ -2,11 +2,18 @@
 
 use std::time::Duration;
 
-use gluster_format::fop::{LockKind, LockRange};
+use gluster_format::dict::{Dict, Value};
+use gluster_format::fop::{LockKind, LockRange, RETAKE_LOCK};
 
 /// How often a held lock is requested from a brick that lacks it. A contender may have it there until the next brick refuses.
 pub const RETAKE_ATTEMPTS: u32 = 10;
 pub const RETAKE_PAUSE: Duration = Duration::from_millis(20);
+
+/// The xdata for taking a held lock again. Unless other bricks have kept it exclusive, the brick must refuse if another
+/// owner has had the lock meanwhile.
+pub fn retake_xdata(is_exclusive: bool) -> Dict<'static> {
+    (!is_exclusive).then_some((RETAKE_LOCK.as_bytes(), Value::Int(1))).into_iter().collect()
+}
 
 /// The offset after a range's last byte.
 fn end(range: &LockRange<'_>) -> u64 {

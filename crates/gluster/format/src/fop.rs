@@ -27,3 +27,7 @@ pub const ANONYMOUS_FD: i64 = -2;
 /// Prefix of the virtual xattr that cancels a blocked lock request after a signal (`GF_XATTR_INTRLK_CMD`).
 /// The lock's range follows as `WHENCE,START-LENGTH`.
 pub const INTERRUPT_LOCK: &str = "glusterfs.intrlk.tposix.kblocked.";
+
+/// Lockstep's xdata key of an LK that takes a lock again after a reconnect. It fails with EAGAIN if another owner has
+/// had the lock in between.
+pub const RETAKE_LOCK: &str = "lockstep.retake-lock";

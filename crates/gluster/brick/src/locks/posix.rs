@@ -33,7 +33,11 @@ impl PosixLock {
         self.owner.name == other.owner.name && (is_same_mount || self.owner.client == other.owner.client)
     }
 
-    fn conflicts(&self, other: &Self) -> bool {
+    pub(super) fn is_replaced_by(&self, new: &Self) -> bool {
+        self.has_same_owner(new) && self.range.overlaps(new.range)
+    }
+
+    pub(super) fn conflicts(&self, other: &Self) -> bool {
         !self.has_same_owner(other)
             && self.range.overlaps(other.range)
             && (self.kind == LockKind::Write || other.kind == LockKind::Write)
@@ -87,7 +91,7 @@ impl PosixLocks {
     fn replace(&mut self, mut new: PosixLock) {
         let mut kept = Vec::with_capacity(self.held.len() + 2);
         for old in std::mem::take(&mut self.held) {
-            if !old.has_same_owner(&new) || !old.range.overlaps(new.range) {
+            if !old.is_replaced_by(&new) {
                 kept.push(old);
                 continue;
             }

@@ -107,3 +107,29 @@ fn the_lock_limit_applies_per_client() {
     assert_eq!(take(1, 7), Ok(LockResult::Done(Vec::new())));
     assert_eq!(locks.table().inodes.len(), 2);
 }
+
+#[test]
+fn an_expired_lock_can_be_retaken_only_if_no_other_owner_has_had_it() {
+    let set = |locks: &Locks, client, kind: LockKind, is_retake: bool| {
+        let LockRequest { owner, pending_reply, .. } = claim(client);
+        let (command, range) =
+            (LockCommand::SetWait as u32, LockRange { kind: kind as u32, ..LockRange::default() });
+        let mut request = Lk { gfid: ROOT, command, range, ..Lk::default() };
+        if is_retake {
+            request.xdata.push(RETAKE_LOCK.as_bytes(), gluster_format::dict::Value::Int(1));
+        }
+        locks.posix_lock(&request, owner, false, pending_reply).map(drop)
+    };
+    for (waits, follows) in [(false, false), (true, false), (false, true)] {
+        let locks = Locks::default();
+        [1, 3].into_iter().for_each(|connection| locks.identify(ClientId(connection), 7));
+        set(&locks, 1, LockKind::Write, false).unwrap();
+        waits.then(|| set(&locks, 2, LockKind::Write, false).unwrap());
+        locks.remove_client(ClientId(1));
+        follows.then(|| set(&locks, 2, LockKind::Write, false).unwrap());
+        set(&locks, 2, LockKind::Unlock, false).unwrap();
+        let expected = if waits || follows { Err(Errno::AGAIN) } else { Ok(()) };
+        assert_eq!(set(&locks, 3, LockKind::Write, true), expected);
+        assert_eq!([false, true].map(|is_retake| set(&locks, 3, LockKind::Write, is_retake)), [Ok(()); 2]);
+    }
+}

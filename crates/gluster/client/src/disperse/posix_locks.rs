@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use gluster_format::dict::Dict;
 use gluster_format::fop::{FGetXattr, Flush, Lk, LockCommand, LockKind, LockRange, Reply, Request};
 use gluster_format::rpc::Caller;
 
@@ -11,7 +12,7 @@ use super::open_files::OpenFile;
 use super::target::Target;
 use crate::Errno;
 use crate::brick_set::BrickSet;
-use crate::lock_ranges::{RETAKE_ATTEMPTS, RETAKE_PAUSE, rollback, subtract};
+use crate::lock_ranges::{RETAKE_ATTEMPTS, RETAKE_PAUSE, retake_xdata, rollback, subtract};
 use crate::transport::RawReply;
 
 impl DisperseSet {
@@ -21,11 +22,11 @@ impl DisperseSet {
         bricks: BrickSet,
         caller: &Caller<'_>,
         command: u32,
-        range: &LockRange<'_>,
+        (range, xdata): (&LockRange<'_>, &Dict<'_>),
     ) -> Answers {
         let request = |brick: usize| {
             let (gfid, fd, range) = (file.gfid(), file.fd(self.numbers[brick]), range.clone());
-            Request::Lk(Lk { gfid, fd, command, kind: range.kind, range, ..Lk::default() })
+            Request::Lk(Lk { gfid, fd, command, kind: range.kind, range, xdata: xdata.clone() })
         };
         self.send(&self.snapshot(), bricks, caller, request).await
     }
@@ -47,7 +48,10 @@ impl DisperseSet {
         for brick in order {
             let may_block = lock.command != LockCommand::SetWait as u32 || answers.succeeded().is_empty();
             let command = if may_block { lock.command } else { LockCommand::Set as u32 };
-            answers.extend(self.send_lock(&file, BrickSet::one(brick), caller, command, &range).await);
+            answers.extend(
+                self.send_lock(&file, BrickSet::one(brick), caller, command, (&range, &Dict::default()))
+                    .await,
+            );
             refusal =
                 [Errno::AGAIN, Errno::INTR].into_iter().find(|it| answers.failed_with(*it).contains(brick));
             if refusal.is_some() {
@@ -63,7 +67,14 @@ impl DisperseSet {
                 let held: Vec<LockRange<'static>> =
                     self.files.of(lock.gfid).iter().flat_map(|file| file.locks()).collect();
                 for step in rollback(&held, &range) {
-                    self.send_lock(&file, answers.succeeded(), caller, LockCommand::Set as u32, &step).await;
+                    self.send_lock(
+                        &file,
+                        answers.succeeded(),
+                        caller,
+                        LockCommand::Set as u32,
+                        (&step, &Dict::default()),
+                    )
+                    .await;
                 }
             }
         }
@@ -91,11 +102,14 @@ impl DisperseSet {
     /// Gives a file's locks to the bricks that have `reopened` it. If the `holders` that never lost them are too
     /// few, another client may have a lock by now, or may have had it.
     pub(super) async fn retake_locks(&self, file: &OpenFile, holders: BrickSet, reopened: BrickSet) {
+        let is_exclusive = holders.len() >= self.data_bricks();
+        let xdata = retake_xdata(is_exclusive);
         for range in file.locks().iter().filter(|_| !reopened.is_empty()) {
             let caller = Caller { lock_owner: range.owner.clone(), ..Caller::default() };
             let mut refusing = reopened;
             for _ in 0..RETAKE_ATTEMPTS {
-                let answers = self.send_lock(file, refusing, &caller, LockCommand::Set as u32, range).await;
+                let answers =
+                    self.send_lock(file, refusing, &caller, LockCommand::Set as u32, (range, &xdata)).await;
                 refusing = answers.failed_with(Errno::AGAIN);
                 if refusing.is_empty() {
                     break;
@@ -103,7 +117,7 @@ impl DisperseSet {
                 let _ = self.transport.sleep(RETAKE_PAUSE).await;
             }
             let is_doubtful = self.options.has_strict_locks() || !refusing.is_empty();
-            if is_doubtful && holders.len() < self.data_bricks() {
+            if is_doubtful && !is_exclusive {
                 file.lose_locks();
             }
         }

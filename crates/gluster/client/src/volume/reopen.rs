@@ -1,6 +1,7 @@
 //! Reopens files, and reacquires their POSIX locks, on bricks that have reconnected or that a file has
 //! migrated to.
 
+use gluster_format::dict::Dict;
 use gluster_format::fop::{ANONYMOUS_FD, Lk, LockCommand, LockRange, Open, OpenedFd, Reply, Request};
 use gluster_format::rpc::Caller;
 
@@ -8,7 +9,7 @@ use super::Volume;
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::handle::{Fds, Handle};
-use crate::lock_ranges::{RETAKE_ATTEMPTS, RETAKE_PAUSE};
+use crate::lock_ranges::{RETAKE_ATTEMPTS, RETAKE_PAUSE, retake_xdata};
 use crate::replicate::{Absence, Replicate, Replies};
 
 /// Why a file is opened on further bricks.
@@ -83,11 +84,13 @@ impl Volume {
         let holders: BrickSet =
             (0..fds.len()).filter(|at| now.connections[*at].is_some() && !is_new(at)).collect();
         let is_unbroken = has_moved || occasion == Occasion::BrickChange && !holders.is_empty();
+        let is_exclusive = replicate.intersects_every_quorum(holders);
+        let xdata = retake_xdata(is_exclusive);
         for range in handle.locks().iter().filter(|_| !reconnected.is_empty()) {
             let may_retake = is_unbroken || replicate.may_retake_locks(holders);
             if !may_retake
-                || !self.retake_lock(replicate, (handle, &fds), reconnected, range).await
-                    && !replicate.intersects_every_quorum(holders)
+                || !self.retake_lock(replicate, (handle, &fds), reconnected, (range, &xdata)).await
+                    && !is_exclusive
             {
                 handle.lose_locks();
                 break;
@@ -108,12 +111,12 @@ impl Volume {
         replicate: &Replicate,
         (handle, fds): (&Handle, &[i64]),
         mut bricks: BrickSet,
-        range: &LockRange<'static>,
+        (range, xdata): (&LockRange<'static>, &Dict<'static>),
     ) -> bool {
         let caller = Caller { lock_owner: range.owner.clone(), ..Caller::default() };
         let request = |at: usize| {
             let (gfid, command, range) = (handle.inode.gfid, LockCommand::Set as u32, range.clone());
-            Request::Lk(Lk { gfid, fd: fds[at], command, kind: range.kind, range, ..Lk::default() })
+            Request::Lk(Lk { gfid, fd: fds[at], command, kind: range.kind, range, xdata: xdata.clone() })
         };
         for _ in 0..RETAKE_ATTEMPTS {
             bricks = replicate.call(bricks, &caller, &[], request).await.failed_with(Errno::AGAIN);
