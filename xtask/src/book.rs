@@ -50,6 +50,7 @@ pub fn run(workspace: &Workspace, lockstep: Option<PathBuf>) -> anyhow::Result<b
         links::check_html(&book)?,
         handbook::check(&pages, &sources),
         matrix::check(text(&pages, "docs/compatibility.md"), &sources),
+        matrix::check_guarantees(text(&pages, "docs/guarantees.md"), &sources),
         undocumented_variables(&pages, &sources),
     ]
     .concat();

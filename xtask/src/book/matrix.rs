@@ -1,4 +1,4 @@
-//! Every cell of the compatibility matrix says no, or names a test that exists.
+//! Every cell of the compatibility matrix says no or names a test that exists, and so does every guarantee.
 
 use super::{Files, code_spans, rows};
 
@@ -16,6 +16,19 @@ pub fn check(page: &str, sources: &Files) -> Vec<String> {
     problems.iter().map(|problem| format!("docs/compatibility.md: {problem}")).collect()
 }
 
+/// Checks the tables headed "Situation", whose last column names tests.
+pub fn check_guarantees(page: &str, sources: &Files) -> Vec<String> {
+    let rows = rows(page, "Situation");
+    let mut problems = Vec::from_iter(rows.is_empty().then(|| "no guarantees found".to_owned()));
+    for row in rows {
+        let tests: Vec<&str> = code_spans(row[row.len() - 1]).collect();
+        problems.extend(tests.is_empty().then(|| format!("\"{}\" names no test", row[0])));
+        let missing = tests.into_iter().filter(|test| !exists(test, sources));
+        problems.extend(missing.map(|test| format!("there is no test {test}")));
+    }
+    problems.iter().map(|problem| format!("docs/guarantees.md: {problem}")).collect()
+}
+
 fn exists(test: &str, sources: &Files) -> bool {
     let (module, definition) = match (test.split_once("::"), test.split_once('/')) {
         (Some((krate, function)), _) => (crate_directory(krate), format!("#[test]fn{function}()")),
@@ -30,9 +43,13 @@ fn exists(test: &str, sources: &Files) -> bool {
     })
 }
 
-/// The directory of a product's crate: `drbd-format` is in `crates/drbd/format`.
+/// The directory of a crate: `drbd-format` is in `crates/drbd/format`.
 fn crate_directory(name: &str) -> String {
-    format!("crates/{}", name.replacen('-', "/", 1))
+    if name == "mirror" {
+        "testing/mirror".to_owned()
+    } else {
+        format!("crates/{}", name.replacen('-', "/", 1))
+    }
 }
 
 #[cfg(test)]
@@ -50,6 +67,10 @@ mod tests {
         {
             let page = format!("| Component | Read |\n|---|---|\n| X | {cell} |\n");
             assert_eq!(super::check(&page, &sources).len(), problems, "{cell}");
+        }
+        for (cell, problems) in [("`a::reads`", 0), ("None", 1), ("`b/joins`", 1)] {
+            let page = format!("| Situation | Lockstep | Test |\n|---|---|---|\n| X | `O_EXCL` | {cell} |\n");
+            assert_eq!(super::check_guarantees(&page, &sources).len(), problems, "{cell}");
         }
     }
 }
