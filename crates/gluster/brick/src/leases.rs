@@ -168,8 +168,10 @@ impl Brick {
     }
 
     pub(crate) fn serve_with_leases(&self, incoming: &Incoming<'_>) -> (Response, Statement<'static>) {
-        if let Some(parked) =
-            self.wait_for_writers(incoming).or_else(|| self.leave_room_for_writers(incoming))
+        if let Some(parked) = self
+            .wait_for_migration(incoming)
+            .or_else(|| self.wait_for_writers(incoming))
+            .or_else(|| self.leave_room_for_writers(incoming))
         {
             return (parked, Statement::default());
         }

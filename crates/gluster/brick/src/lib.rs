@@ -27,6 +27,7 @@ mod handle;
 mod health;
 mod index;
 mod leases;
+mod locked_io;
 mod locks;
 mod mandatory;
 mod migration;
@@ -72,6 +73,7 @@ use fd_table::OpenInodes;
 use handle::{Directory, HandleTree};
 use index::Index;
 use leases::Leases;
+use locked_io::LockedIo;
 use mandatory::MandatoryLocking;
 use object::Object;
 use policy::CurrentPolicy;
@@ -125,6 +127,7 @@ pub struct Brick {
     reserve: ReserveState,
     quota: Quota,
     mandatory: MandatoryLocking,
+    locked_io: LockedIo,
     debugging: Debugging,
 }
 

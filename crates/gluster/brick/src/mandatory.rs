@@ -4,7 +4,7 @@
 #[cfg(test)]
 mod tests;
 
-use std::sync::{Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::{PoisonError, RwLock};
 
 use gluster_format::fop::{ANONYMOUS_FD, Lk, LockKind, Request};
 use gluster_format::{Gfid, brick};
@@ -12,13 +12,9 @@ use rustix::fs::OFlags;
 use rustix::io::{Errno, Result};
 
 use crate::admission::{error_response, has_open_flags};
-use crate::leases::{Incoming, ParkedCall};
+use crate::leases::Incoming;
 use crate::locks::FileAccess;
-use crate::quota::VolumeUsage;
-use crate::{Brick, Call, PendingReply, Response};
-
-/// The maximum total size, including payloads, of the requests that wait for a lock to go.
-const WAITING_BYTES_MAX: usize = 64 << 20;
+use crate::{Brick, Call, Response};
 
 /// The options of mandatory locking.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -29,35 +25,12 @@ pub struct MandatoryPolicy {
     pub allows_fencing: bool,
 }
 
-#[derive(Debug, Default)]
-struct Waiting {
-    calls: Vec<ParkedCall>,
-    bytes: usize,
-}
-
-/// The I/O that mandatory locks hold back.
+/// Orders I/O and the granting of mandatory locks.
 #[derive(Debug, Default)]
 pub struct MandatoryLocking {
     /// Shared from the check of a read or write to its end, and exclusive for LK. So once a lock is granted, no
     /// I/O that it forbids is still running.
     io: RwLock<()>,
-    waiting: Mutex<Waiting>,
-}
-
-impl MandatoryLocking {
-    fn waiting(&self) -> MutexGuard<'_, Waiting> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn park(&self, incoming: &Incoming<'_>) -> Response {
-        let (parked, mut waiting) = (incoming.parked(), self.waiting());
-        if waiting.bytes > WAITING_BYTES_MAX {
-            return error_response(incoming.request, Errno::AGAIN);
-        }
-        waiting.bytes += size_of::<ParkedCall>() + parked.call.call.len();
-        waiting.calls.push(parked);
-        Response::default()
-    }
 }
 
 impl Brick {
@@ -108,7 +81,7 @@ impl Brick {
                 Ok(true) if self.locks.covers(call, access) => {}
                 Ok(true) => return error_response(request, Errno::BUSY),
                 Ok(false) if !self.locks.forbids(call, access, policy.is_forced) => {}
-                Ok(false) if self.may_wait(incoming, access) => return self.mandatory.park(incoming),
+                Ok(false) if self.may_wait(incoming, access) => return self.locked_io.park(incoming),
                 Ok(false) => return error_response(request, Errno::AGAIN),
             }
         }
@@ -143,15 +116,5 @@ impl Brick {
             return Err(Errno::INVAL);
         }
         Ok(())
-    }
-
-    /// Retries the I/O that waits for mandatory locks, and returns the replies. The server must call this
-    /// periodically.
-    pub fn retry_locked_io(&self) -> Vec<PendingReply> {
-        let Waiting { mut calls, .. } = std::mem::take(&mut *self.mandatory.waiting());
-        calls.retain(|call| !call.client.is_disconnected());
-        self.resume_with(calls, |incoming| {
-            self.serve_within_limits(&self.policy(), incoming, &VolumeUsage::new())
-        })
     }
 }

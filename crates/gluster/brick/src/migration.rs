@@ -1,11 +1,15 @@
-//! Protects client writes to a file that a rebalance process is migrating to this brick.
+//! Orders clients' writes with a rebalance process that migrates their file to or from this brick.
 
 use gluster_format::brick::{LINK_TO, PROTECT_WRITES};
 use gluster_format::dict::{Dict, Value};
+use gluster_format::fop::Request;
+use gluster_format::lock_domain;
 use rustix::fs::XattrFlags;
 use rustix::io::{Errno, Result};
 
+use crate::leases::Incoming;
 use crate::object::Object;
+use crate::{Brick, Response};
 
 /// `GF_AVOID_OVERWRITE`: marks a write by the rebalance process, which must not overwrite newer client data.
 pub const AVOID_OVERWRITE: &str = "glusterfs.avoid.overwrite";
@@ -37,4 +41,51 @@ pub fn clear_write_protection(object: &Object, request_xdata: &Dict<'_>) {
 /// mode `---------T`.
 pub fn is_link_file(object: &Object) -> Result<bool> {
     Ok(object.stat()?.st_mode & 0o7777 == 0o1000 && object.xattr(LINK_TO)?.is_some())
+}
+
+impl Brick {
+    /// Suspends an application's write while the file is locked in [`lock_domain::HOLD_WRITES`]. A write that passes
+    /// all the same only makes the migration start again.
+    pub(crate) fn wait_for_migration(&self, incoming: &Incoming<'_>) -> Option<Response> {
+        let Request::Write(write) = incoming.request else { return None };
+        let is_held = incoming.call.caller.pid >= 0
+            && self.locks.inodelk_count(&write.gfid, Some(lock_domain::HOLD_WRITES.as_bytes())) > 0;
+        (is_held && !self.locked_io.is_full()).then(|| self.locked_io.park(incoming))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use gluster_format::fop::{InodeLk, LockCommand, LockKind, LockRange, Write};
+
+    use super::*;
+    use crate::Policy;
+    use crate::test_brick::{File, TestBrick};
+
+    #[test]
+    fn a_write_waits_while_a_migration_begins() {
+        let Some(brick) = TestBrick::new("a_write_waits_while_a_migration_begins", Policy::default()) else {
+            return;
+        };
+        let File { gfid, fd } = brick.create("file");
+        let lock = |kind: LockKind| {
+            let (command, kind) = (LockCommand::Set as u32, kind as u32);
+            let range = LockRange { kind, ..LockRange::default() };
+            let domain = lock_domain::HOLD_WRITES.as_bytes().into();
+            brick.call(&Request::InodeLk(InodeLk {
+                gfid,
+                command,
+                kind,
+                range,
+                domain,
+                ..InodeLk::default()
+            }))
+        };
+        assert_eq!(lock(LockKind::Write), Ok(0));
+        let write = Request::Write(Write { gfid, fd, size: 4, ..Write::default() });
+        assert_eq!(brick.send(&write, b"late").reply, None);
+        assert_eq!((brick.retry_locked_io().len(), brick.content("file").len()), (0, 0));
+        assert_eq!(lock(LockKind::Unlock), Ok(0));
+        assert_eq!((brick.retry_locked_io().len(), &brick.content("file")[..]), (1, &b"late"[..]));
+    }
 }

@@ -13,6 +13,7 @@ use crate::disk::{EMPTY_PATH, Fd, Local, SyncScope};
 use crate::fd_table::OpenInodes;
 use crate::handle::HandleTree;
 use crate::index::Index;
+use crate::locked_io::LockedIo;
 use crate::locks::Locks;
 use crate::mandatory::MandatoryLocking;
 use crate::object::Object;
@@ -127,6 +128,7 @@ impl Brick {
             reserve: ReserveState::default(),
             quota: Quota::default(),
             mandatory: MandatoryLocking::default(),
+            locked_io: LockedIo::default(),
             debugging: Debugging::default(),
         };
         brick.set_policy(policy)?;

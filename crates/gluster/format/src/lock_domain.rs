@@ -1,5 +1,9 @@
 //! The names of the domains of INODELKs and ENTRYLKs.
 
+/// While a file has an INODELK in this domain, a brick holds back applications' writes to it. GlusterFS's bricks and
+/// those of earlier releases grant the lock, but hold nothing back.
+pub const HOLD_WRITES: &str = "lockstep.dht.hold-writes";
+
 /// Splits `VOLUME-replicate-N` or `VOLUME-disperse-N`, with any `:SUFFIX`, into the parts before and after N.
 fn around_set_number(domain: &[u8]) -> Option<(&[u8], &[u8])> {
     let (name, suffix): (&[u8], &[u8]) =

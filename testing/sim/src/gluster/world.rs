@@ -406,6 +406,8 @@ impl World {
             let unblocked: Option<Vec<PendingReply>> =
                 self.servers[brick].brick.as_ref().map(Brick::expire_leases);
             self.grant(unblocked.unwrap_or_default());
+            let written = self.servers[brick].brick.as_ref().map(Brick::retry_locked_io);
+            self.grant(written.unwrap_or_default());
         }
         if (TICK * count).as_nanos().is_multiple_of(Session::RENEWAL_INTERVAL.as_nanos()) {
             (0..self.connections.len())

@@ -63,6 +63,8 @@ const WRITERS: &[Program] = &[Appender, Image];
 const LOCKS: &[Program] = &[Flock, Fcntl];
 const SYNCED: &[Program] = &[Fsync, Image];
 const MIXED: &[Program] = &[Tar, Sqlite, Appender, Image, Queue, Flock];
+/// Neither implementation migrates a file that a program keeps locked, and both then refuse `remove-brick commit`.
+const MIXED_WITHOUT_LOCKS: &[Program] = &[Tar, Appender, Image, Queue];
 
 pub const DAYS: &[Day] = &[
     volume("outage-5s-mixed", ClientOutage(5), MIXED, REPLICA_2),
@@ -106,8 +108,8 @@ pub const DAYS: &[Day] = &[
     volume("pool-power-cut-replicas", PoolPowerCut, SYNCED, REPLICA_2),
     volume("add-brick-distributed", Change(AddSet), MIXED, ONE_BRICK),
     volume("add-brick-replicated", Change(AddSet), MIXED, REPLICA_2),
-    volume("remove-brick-distributed", Change(RemoveSet), MIXED, DISTRIBUTED),
-    volume("remove-brick-replicated", Change(RemoveSet), MIXED, TWO_BY_TWO),
+    volume("remove-brick-distributed", Change(RemoveSet), MIXED_WITHOUT_LOCKS, DISTRIBUTED),
+    volume("remove-brick-replicated", Change(RemoveSet), MIXED_WITHOUT_LOCKS, TWO_BY_TWO),
     volume("replace-brick-replicated", Change(Replace), MIXED, REPLICA_2),
     volume("replace-brick-dispersed", Change(Replace), MIXED, DISPERSED),
     volume("replace-brick-sharded", Change(Replace), WRITERS, SHARDED),

@@ -141,7 +141,7 @@ impl<'a> Migration<'a> {
             // A version step cannot be completed on a brick that has lost the inode in a power failure.
             self.destination.file.sync_names(self.names).await?;
         }
-        let attributes = self.source.file.frozen(self.begin()).await?;
+        let attributes = self.source.file.without_writes(Box::pin(self.begin())).await?;
         copy(&self.source, &self.destination, &attributes, progress).await?;
         self.flush().await?;
         if self.destination.may_have_lost_writes() && !is_equal(&self.source, &self.destination).await? {

@@ -6,6 +6,7 @@ use gluster_format::fop::{
     ANONYMOUS_FD, FTruncate, Fsync, Lk, LockCommand, LockKind, LockRange, Open, OpenedFd, Read, ReadReply,
     Release, Reply, Request, Seek, SeekOffset, Truncate, Write,
 };
+use gluster_format::lock_domain;
 use gluster_format::rpc::Caller;
 
 use crate::Errno;
@@ -70,6 +71,17 @@ impl<'a> SubvolumeInode<'a> {
     /// file. Clients take no such locks on a subvolume with a single brick.
     pub(super) async fn frozen<T>(self, work: impl Future<Output = Result<T, Errno>>) -> Result<T, Errno> {
         self.with_inode_lock(&self.subvolume().name, self.with_metadata_locked(work)).await
+    }
+
+    /// Like [`Self::frozen`], but on a single brick that brick holds writes back instead.
+    pub(super) async fn without_writes<T>(
+        self,
+        work: impl Future<Output = Result<T, Errno>>,
+    ) -> Result<T, Errno> {
+        match self.subvolume().replica_count() == 1 && self.volume.dispersal.is_none() {
+            true => self.frozen(self.with_inode_lock(lock_domain::HOLD_WRITES, work)).await,
+            false => self.frozen(work).await,
+        }
     }
 
     pub(super) async fn with_metadata_locked<T>(
