@@ -10,7 +10,7 @@ use std::ops::ControlFlow;
 use std::sync::{MutexGuard, PoisonError};
 
 use gluster_format::quota::{self, Usage};
-use gluster_format::{Gfid, ROOT, shard};
+use gluster_format::{Gfid, ROOT, brick, shard};
 use rustix::fs::{FileType, Stat, XattrFlags};
 use rustix::io::{Errno, Result};
 
@@ -49,7 +49,8 @@ impl Ledger<'_> {
 
     /// Makes a directory's contribution to `parent` equal to its size. Returns whether they differed.
     pub fn settle_directory(&self, directory: &Directory, parent: &Directory) -> Result<bool> {
-        self.contribute(&directory.object(), parent, Some(self.size(directory)?.encode(true)))
+        let usage = contribution_of(directory.gfid, self.size(directory)?);
+        self.contribute(&directory.object(), parent, Some(usage.encode(true)))
     }
 
     /// Removes an inode's contribution from `parent`.
@@ -148,10 +149,19 @@ impl Ledger<'_> {
     }
 }
 
+/// What a directory of this size contributes to its parent. Shards keep a contribution from GlusterFS or an earlier
+/// release until they are looked up, which must not count on top of their base file's.
+fn contribution_of(directory: Gfid, size: Usage) -> Usage {
+    if shard::is_internal_directory(directory) { Usage { bytes: 0, files: 0, ..size } } else { size }
+}
+
 /// Whether an inode's contributions to `parents` are up to date. Needs no ledger, so the answer is only a hint.
 pub fn is_settled(object: &Object, stat: &Stat, parents: &[Gfid], version: u32) -> Result<bool> {
     let usage: Option<Usage> = match is_directory(stat) {
-        true => clean_size(object, version)?,
+        true => {
+            let gfid = object.xattr(brick::GFID)?.and_then(|gfid| gfid.try_into().ok()).unwrap_or_default();
+            clean_size(object, version)?.map(|size| contribution_of(gfid, size))
+        }
         false => file_usage(object, stat)?,
     };
     if is_directory(stat) && usage.is_none() {

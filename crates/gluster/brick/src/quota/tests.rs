@@ -297,6 +297,32 @@ fn only_internal_clients_change_limits_and_cleanup_removes_all() -> Result<()> {
 }
 
 #[test]
+fn the_bytes_that_glusterfs_has_counted_for_shards_leave_the_root_at_once() -> Result<()> {
+    let Some(site) = Site::new("the_bytes_that_glusterfs_has_counted_for_shards") else { return Ok(()) };
+    let (name, xdata) = (b".shard".into(), gfid_xdata(&shard::DIRECTORY));
+    site.call(1, &Request::MkDir(MkDir { parent: ROOT, name, mode: 0o755, umask: 0, xdata }), &[])?;
+    let size = quota::versioned(quota::SIZE, VERSION);
+    for (gfid, key, directories) in [
+        (shard::DIRECTORY, size.clone(), 1),
+        (shard::DIRECTORY, quota::contribution(&ROOT, VERSION), 1),
+        (ROOT, size, 2),
+    ] {
+        site.object(&gfid).set_xattr(
+            &key,
+            &usage(1 << 30, 16, directories).encode(true),
+            XattrFlags::empty(),
+        )?;
+    }
+    site.call(
+        1,
+        &Request::Lookup(Lookup { parent: ROOT, name: b".shard".into(), ..Lookup::default() }),
+        &[],
+    )?;
+    assert_eq!(site.size(&ROOT), usage(0, 0, 2));
+    Ok(())
+}
+
+#[test]
 fn shards_count_and_are_limited_where_their_base_file_is() -> Result<()> {
     let Some(site) = Site::new("shards_count_and_are_limited_where_their_base_file_is") else {
         return Ok(());
