@@ -126,6 +126,11 @@ impl DisperseSet {
         }
     }
 
+    /// Fails with EBADFD if a lock that was held through the descriptor is lost.
+    pub fn check_locks(&self, gfid: Gfid, fd: i64) -> Result<(), Errno> {
+        self.target_of(gfid, fd).map(drop)
+    }
+
     /// Wraps the descriptors that the bricks returned. They are closed unless the file is registered.
     pub(super) fn new_file(
         &self,

@@ -49,8 +49,7 @@ impl DisperseSet {
             let may_block = lock.command != LockCommand::SetWait as u32 || answers.succeeded().is_empty();
             let command = if may_block { lock.command } else { LockCommand::Set as u32 };
             answers.extend(
-                self.send_lock(&file, BrickSet::one(brick), caller, command, (&range, &Dict::default()))
-                    .await,
+                self.send_lock(&file, BrickSet::one(brick), caller, command, (&range, &lock.xdata)).await,
             );
             refusal =
                 [Errno::AGAIN, Errno::INTR].into_iter().find(|it| answers.failed_with(*it).contains(brick));

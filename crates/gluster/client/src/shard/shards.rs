@@ -352,8 +352,8 @@ impl ShardedFile<'_> {
                 operation.run(self.volume, caller, (self.inode, self.handle)).await?,
             )));
         }
-        if self.handle.is_some_and(crate::Handle::has_lost_locks) {
-            return Err(Errno::BADFD);
+        if let Some(handle) = self.handle {
+            self.volume.check_locks(handle).await?;
         }
         for _ in 0..ATTEMPTS_MAX {
             let shard: Arc<Inode> = match self.cached_shard(index) {

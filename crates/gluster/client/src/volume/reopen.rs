@@ -2,7 +2,9 @@
 //! migrated to.
 
 use gluster_format::dict::Dict;
-use gluster_format::fop::{ANONYMOUS_FD, Lk, LockCommand, LockRange, Open, OpenedFd, Reply, Request};
+use gluster_format::fop::{
+    ANONYMOUS_FD, Lk, LockCommand, LockRange, Open, OpenedFd, Release, Reply, Request,
+};
 use gluster_format::rpc::Caller;
 
 use super::Volume;
@@ -49,6 +51,18 @@ impl Volume {
         if handle.has_lost_locks() { Err(Errno::BADFD) } else { Ok(handle.fds()) }
     }
 
+    /// Takes a file's POSIX locks again if a brick has reconnected, for I/O that does not use its descriptors.
+    ///
+    /// # Errors
+    /// EBADFD if one has been lost.
+    pub(crate) async fn check_locks(&self, handle: &Handle) -> Result<(), Errno> {
+        if handle.locks().is_empty() && !handle.has_lost_locks() {
+            return Ok(());
+        }
+        let fds = self.current_fds(handle).await?;
+        self.disperse_set(fds.subvolume).map_or(Ok(()), |set| set.check_locks(handle.inode.gfid, fds[0]))
+    }
+
     /// Opens a file, and takes its POSIX locks, on the connected bricks that do not have it open.
     pub(super) async fn reopen_handle(&self, handle: &Handle, occasion: Occasion) {
         let _guard = handle.reopen_lock.lock().await;
@@ -83,18 +97,33 @@ impl Volume {
         }
         let holders: BrickSet =
             (0..fds.len()).filter(|at| now.connections[*at].is_some() && !is_new(at)).collect();
-        let is_unbroken = has_moved || occasion == Occasion::BrickChange && !holders.is_empty();
-        let is_exclusive = replicate.intersects_every_quorum(holders);
+        let is_exclusive = replicate.intersects_every_quorum(holders)
+            || occasion == Occasion::BrickChange && !holders.is_empty();
+        let may_retake = has_moved || is_exclusive || replicate.may_retake_locks(holders);
         let xdata = retake_xdata(is_exclusive);
+        let mut refusing = BrickSet::NONE;
         for range in handle.locks().iter().filter(|_| !reconnected.is_empty()) {
-            let may_retake = is_unbroken || replicate.may_retake_locks(holders);
-            if !may_retake
-                || !self.retake_lock(replicate, (handle, &fds), reconnected, (range, &xdata)).await
-                    && !is_exclusive
-            {
+            let bricks = reconnected.difference(refusing);
+            if may_retake {
+                refusing = refusing
+                    .union(self.retake_lock(replicate, (handle, &fds), bricks, (range, &xdata)).await);
+            }
+            if !may_retake || !is_exclusive && !refusing.is_empty() {
                 handle.lose_locks();
                 break;
             }
+        }
+        if is_exclusive && !refusing.is_empty() {
+            // Only waiters have the lock there, in passing. Without a descriptor, these bricks are asked again later.
+            let request = |at: usize| {
+                Request::Release(Release { gfid: handle.inode.gfid, fd: fds[at], ..Release::default() })
+            };
+            replicate.send(
+                refusing.iter().filter(|at| fds[*at] != ANONYMOUS_FD).collect(),
+                &Caller::default(),
+                request,
+            );
+            refusing.iter().for_each(|at| fds[at] = ANONYMOUS_FD);
         }
         for (now, known) in now.connections.iter_mut().zip(known.connections) {
             // For a disconnected brick, keep the connection on which its descriptor was obtained.
@@ -105,14 +134,14 @@ impl Volume {
         }
     }
 
-    /// Takes a lock on `bricks`. Returns false if another owner has it on one of them.
+    /// Takes a lock on `bricks`. Returns those on which another owner has it.
     async fn retake_lock(
         &self,
         replicate: &Replicate,
         (handle, fds): (&Handle, &[i64]),
         mut bricks: BrickSet,
         (range, xdata): (&LockRange<'static>, &Dict<'static>),
-    ) -> bool {
+    ) -> BrickSet {
         let caller = Caller { lock_owner: range.owner.clone(), ..Caller::default() };
         let request = |at: usize| {
             let (gfid, command, range) = (handle.inode.gfid, LockCommand::Set as u32, range.clone());
@@ -121,11 +150,11 @@ impl Volume {
         for _ in 0..RETAKE_ATTEMPTS {
             bricks = replicate.call(bricks, &caller, &[], request).await.failed_with(Errno::AGAIN);
             if bricks.is_empty() {
-                return true;
+                break;
             }
             let _ = self.transport.sleep(RETAKE_PAUSE).await;
         }
-        false
+        bricks
     }
 }
 

@@ -55,6 +55,8 @@ pub const SCENARIOS: &[Scenario<GlusterContext>] = &[
     scenario("daemon-drops-kernel-caches", false, |_| check(Lockstep, "caches_are_dropped")),
     scenario("daemon-keeps-contended-locks", false, |_| check(Lockstep, "grace_period")),
     scenario("daemon-reports-a-lost-lock", false, |_| check(GlusterFs, "lost_lock")),
+    scenario("broken-lock-on-shards", false, |_| broken_lock(2, "replica 2")),
+    scenario("broken-lock-on-dispersed-shards", false, |_| broken_lock(3, "disperse 3 redundancy 1")),
     scenario("leases-show-the-real-clients-changes", false, |_| check(Lockstep, "real_clients_changes")),
     scenario("leases-and-an-unfinished-change", false, |_| check(Lockstep, "unfinished_change")),
     scenario("leases-and-an-open-reader", false, |_| check(Lockstep, "open_reader")),
@@ -127,6 +129,25 @@ pub fn call(pool: &Pool, function: &str) -> anyhow::Result<()> {
 
 fn check(servers: Implementation, function: &str) -> anyhow::Result<()> {
     call(&start_pool(&[servers; 2])?, function)
+}
+
+fn broken_lock(count: usize, kind: &str) -> anyhow::Result<()> {
+    let pool = start_pool(&[Lockstep; 2])?;
+    let bricks = pair(2) + " " + &pair(3);
+    let bricks = bricks.split(' ').take(count).collect::<Vec<_>>().join(" ");
+    let create = format!("create v {kind} {bricks} force");
+    for command in [
+        "stop v",
+        "delete v",
+        &create,
+        "set v features.shard on",
+        "set v features.shard-block-size 4MB",
+        "start v",
+    ] {
+        pool.run(0, &format!("gluster --mode=script volume {command}"))?;
+    }
+    pool.wait_for(0, &format!("[ $(gluster volume status v | grep -c '^Brick.* Y ') = {count} ]"))?;
+    call(&pool, "broken_lock")
 }
 
 fn merged_writes() -> anyhow::Result<()> {

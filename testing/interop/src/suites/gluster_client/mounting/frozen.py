@@ -81,3 +81,27 @@ def changes_have_reached_the_bricks():
     for role in '--daemon', '--worker': os.kill(daemon(a, role), signal.SIGKILL)
     assert [path.stat().st_uid for path in (b / 'd').iterdir()] == 100 * [5]
     assert ((b / 'f').stat().st_mode, (b / 'f').read_text()) == (0o100600, 'sent buffered ')
+
+def broken_lock():
+    """A mount that was disconnected for longer than the grace period learns that another has had its lock."""
+    import ctypes, socket
+    a, b = mount('a'), mount('b')
+    far = 5 << 20
+    ours = open(a / 'locked', 'wb+', 0)
+    fcntl.flock(ours, fcntl.LOCK_EX)
+    os.pwrite(ours.fileno(), b'ours', far), os.fsync(ours.fileno())
+    worker = daemon(a)
+    def take_over():
+        pidfd_getfd = 438
+        for link in Path(f'/proc/{worker}/fd').iterdir():
+            if not os.readlink(link).startswith('socket:'): continue
+            copy = socket.socket(fileno=ctypes.CDLL(None).syscall(pidfd_getfd, os.pidfd_open(worker), int(link.name), 0))
+            # Several descriptors may share a socket.
+            if copy.family != socket.AF_UNIX: error(copy.shutdown, socket.SHUT_RDWR)
+        with open(b / 'locked', 'rb+', 0) as theirs:
+            fcntl.flock(theirs, fcntl.LOCK_EX)
+            os.pwrite(theirs.fileno(), b'next', far)
+    frozen(a, take_over)
+    outcomes = []
+    until(lambda: outcomes.append(error(os.pwrite, ours.fileno(), b'late', far)) or outcomes[-1] != errno.ENOTCONN)
+    assert (outcomes[-1], (b / 'locked').read_bytes()[far:]) == (errno.EBADFD, b'next'), outcomes
