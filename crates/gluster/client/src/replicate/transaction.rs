@@ -12,7 +12,7 @@ use gluster_format::rpc::Caller;
 use uuid::Uuid;
 
 use super::changelog::ChangelogVerdict;
-use super::{Absence, HeldLocks, Loc, Lock, Replicate, Replies, TransactionType};
+use super::{HeldLocks, Loc, Lock, Replicate, Replies, TransactionType};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
@@ -88,12 +88,6 @@ impl Replicate {
                     let _ = Box::pin(self.reconcile_metadata(transaction.targets[0].0)).await;
                 }
                 Err(LAYOUTS_DIFFER) => return Err(Errno::IO),
-                // A new brick grants the lock although it lacks the inode. Only SETATTR is safe to repeat.
-                Err(Errno::STALE)
-                    if is_first
-                        && matches!(request(0), Request::SetAttr(_))
-                        && Box::pin(self.fill_path(transaction.targets[0].0, Absence::Unexplained)).await => {
-                }
                 done => return done,
             }
             is_first = false;

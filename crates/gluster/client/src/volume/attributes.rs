@@ -224,7 +224,7 @@ impl Volume {
             body(done?)
         };
         let set_all = async |at: usize| {
-            self.subvolumes[at].refuse_split_brain(inode).await?;
+            self.subvolumes[at].prepare_metadata_change(inode).await?;
             let done = set(at, attributes).await?;
             if !inode.is_directory() && self.is_migrated_away(inode, at, &done.pre).await {
                 // Restore the mode, or the migrated source would look like the real file.

@@ -15,9 +15,28 @@ fn an_open_file_survives_new_replicas_that_outnumber_the_old() {
     check(&Shape { shard_bytes: Some(4), ..changing(Three, AddReplicas(1)) }, script);
 }
 
+/// Checks each action as the first on an inode that two new replicas lack.
+fn check_before_self_heal(actions: &[&str]) {
+    for action in actions {
+        let script =
+            format!("c0 Mkdir d; c0 Write d/a w0; c0 SetXattr #2; c0 SetAcl #2; change; c0 {action} !");
+        check(&changing(Three, AddReplicas(1)), &script);
+    }
+}
+
 #[test]
 fn a_cached_inode_is_usable_before_self_heal_has_reached_it() {
-    check(&changing(Three, AddReplicas(1)), "c0 Mkdir d; c0 Write d/a w0; change; c0 Chmod #2 + Read #2 !");
+    check_before_self_heal(&["Chmod #2 + Read #2", "Truncate #2", "Write d/a w1", "Chmod #1"]);
+}
+
+#[test]
+fn xattrs_change_before_self_heal_has_reached_them() {
+    check_before_self_heal(&["SetXattr #2", "RemoveXattr #2", "SetAcl #2", "RemoveAcl #2", "SetXattr #1"]);
+}
+
+#[test]
+fn names_change_before_self_heal_has_reached_them() {
+    check_before_self_heal(&["Link d/a d/b", "Rename d/a b", "Unlink d/a", "Mkdir d/e"]);
 }
 
 #[test]

@@ -107,6 +107,22 @@ impl Replicate {
         tracing::error!(%gfid, replica = %self.name, "{path:?} is in {what}: see `gluster volume heal VOLNAME split-brain`");
     }
 
+    /// Gives new bricks the inode and, if the quorum needs them, its metadata. They would grant the change's lock
+    /// without either, and then outvote the others with ESTALE or ENODATA. Refuses a split-brain.
+    pub async fn prepare_metadata_change(&self, inode: &Inode) -> Result<(), Errno> {
+        // The change itself reports any error.
+        let readable = match inode.readable(self.index).filter(|known| self.is_of_current_epoch(known)) {
+            None => Box::pin(self.readable(inode)).await.ok(),
+            known => known,
+        };
+        if readable.is_some_and(|it| !it.is_split_brain() && !self.has_quorum(it.metadata))
+            && self.is_connected()
+        {
+            let _ = Box::pin(self.reconcile_metadata(inode.gfid)).await;
+        }
+        self.refuse_split_brain(inode).await
+    }
+
     /// Fails with EIO if the inode was in split-brain at its last lookup and still is.
     pub async fn refuse_split_brain(&self, inode: &Inode) -> Result<(), Errno> {
         let was_split = inode.readable(self.index).is_some_and(|known| known.is_split_brain());
