@@ -173,10 +173,15 @@ impl Volume {
         for (subvolume, all) in
             self.subvolumes.iter().zip(join_all((0..self.subvolumes.len()).map(sync)).await)
         {
-            for done in
-                all.into_iter().filter(|done| *done != Err(Errno::NOTCONN) || !subvolume.is_connected())
-            {
-                super::subvolume_inode::optional(done)?;
+            let all: Vec<_> = all.into_iter().map(super::subvolume_inode::optional).collect();
+            let flushed = (0..all.len()).filter(|member| all[*member] == Ok(Some(()))).collect();
+            // A replica whose disk has failed counts as one that is down.
+            if !subvolume.has_quorum(flushed) {
+                for done in
+                    all.into_iter().filter(|done| *done != Err(Errno::NOTCONN) || !subvolume.is_connected())
+                {
+                    done?;
+                }
             }
         }
         Ok(())
