@@ -1,5 +1,6 @@
 //! Translates FUSE requests into operations on the volume.
 
+mod admission;
 mod attributes;
 mod closing;
 mod commands;
@@ -124,9 +125,8 @@ pub struct Handler {
     reclaiming: async_lock::Mutex<Vec<Arc<WriteFailure>>>,
     /// Serializes the migrations that applications ask for.
     migrating: async_lock::Mutex<()>,
-    /// Every running FUSE request holds this lock shared. A daemon upgrade and a [`Pause`] take it
-    /// exclusively.
-    serving: RwLock<()>,
+    /// A daemon upgrade and a [`Pause`] stop requests here.
+    gate: admission::Gate,
     /// The kernel can resend unanswered FUSE requests to a restarted daemon.
     can_restart: bool,
     /// The kernel allows shared mappings of files opened for direct I/O (Linux 6.6).
@@ -185,7 +185,7 @@ impl Handler {
             closing: Closing::default(),
             reclaiming: async_lock::Mutex::default(),
             migrating: async_lock::Mutex::default(),
-            serving: RwLock::default(),
+            gate: admission::Gate::default(),
             can_restart: server.negotiated().flags.contains(InitFlags::HAS_RESEND) && !has_ring,
             can_map_uncached: server.negotiated().flags.contains(InitFlags::DIRECT_IO_ALLOW_MMAP),
             unleased_pages: Mutex::default(),
@@ -236,7 +236,7 @@ impl Handler {
         if matches!(request.operation, Operation::Fsync(_)) {
             Box::pin(self.await_commit()).await;
         }
-        let (mut admission, pending) = (self.admit().await, PendingReply::new());
+        let (mut admission, pending) = (self.gate.admit().await, PendingReply::new());
         let mut outcome = match request.operation {
             Operation::Read(&read) => return self.read(call, &read, &pending, &mut admission).await,
             Operation::Setlkw(args) => Box::pin(self.lock_or_wait(&request, args, &mut admission)).await,

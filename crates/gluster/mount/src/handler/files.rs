@@ -11,7 +11,7 @@ use gluster_format::fop::LockCommand;
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
-use super::graph_switch::Admission;
+use super::admission::Admission;
 use super::locks::owner;
 use super::{Handler, Open, Outcome, done, to_fuse_errno};
 use crate::kernel_cache::PendingReply;

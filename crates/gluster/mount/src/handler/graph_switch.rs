@@ -1,14 +1,13 @@
 //! Pauses applications' requests, and moves the mount to the graph of a new volfile.
 
-use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use async_lock::{RwLock, RwLockReadGuard, RwLockWriteGuard};
-use futures_util::future::{Either, select};
+use async_lock::RwLockWriteGuard;
 use gluster_client::{FileSystem, Transport};
 
+use super::admission::within;
 use super::{Handler, Open};
 use crate::sync::locked;
 
@@ -16,21 +15,9 @@ use crate::sync::locked;
 /// that a mandatory lock blocks does on the unlock.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A request's permission to run.
-pub(super) struct Admission<'a> {
-    serving: &'a RwLock<()>,
-    guard: Option<RwLockReadGuard<'a, ()>>,
-}
-
-impl Admission<'_> {
-    /// Lets a pause or an upgrade take place while `idle` runs, and waits for its end.
-    pub async fn suspend_during<T>(&mut self, idle: impl Future<Output = T>) -> T {
-        self.guard = None;
-        let outcome = idle.await;
-        self.guard = Some(self.serving.read().await);
-        outcome
-    }
-}
+/// How long each attempt to switch graphs holds up new requests, and how long they then run before the next.
+const SWITCH_ATTEMPT: Duration = Duration::from_secs(1);
+const SWITCH_BACKOFF: Duration = Duration::from_secs(4);
 
 /// Keeps requests from starting until it is dropped.
 pub struct Pause<'a> {
@@ -45,42 +32,50 @@ impl Drop for Pause<'_> {
         if self.handler.files.entries().iter().all(|(_, file)| Arc::ptr_eq(&file.volume, &volume)) {
             volume.resume_buffering();
         }
+        self.handler.gate.open();
     }
 }
 
 impl Handler {
-    pub(super) async fn admit(&self) -> Admission<'_> {
-        Admission { serving: &self.serving, guard: Some(self.serving.read().await) }
-    }
-
     /// Keeps new requests out and waits for the running ones, unless `timeout` completes first. Requests that wait for a
     /// lock leave the bricks' queues, and join them again afterwards.
     pub(super) async fn drain(&self, timeout: impl Future) -> Option<RwLockWriteGuard<'_, ()>> {
         locked(&self.waiters).suspend();
-        let drained = match select(pin!(self.serving.write()), pin!(timeout)).await {
-            Either::Left((guard, _)) => Some(guard),
-            Either::Right(_) => None,
-        };
+        let drained = within(timeout, self.gate.drain()).await;
         locked(&self.waiters).resume();
         drained
     }
 
     /// Brings the mount to rest, so that bricks can be stopped or added without a request noticing.
     pub async fn pause(&self) -> Pause<'_> {
+        self.gate.close().await;
         let drained = self.drain(self.connections.sleep(DRAIN_TIMEOUT)).await;
         if drained.is_none() {
-            tracing::warn!("requests are still running after {DRAIN_TIMEOUT:?}; continuing without a pause");
+            tracing::warn!("requests are still running after {DRAIN_TIMEOUT:?}; pausing only the new ones");
         }
         self.volume().await.quiesce().await;
         self.connections.flush_deferred().await;
         Pause { handler: self, _drained: drained }
     }
 
+    /// Waits until no request uses the graph. One that waits for a frozen client may do so indefinitely, so the others
+    /// continue on the old graph meanwhile.
+    async fn lock_graph(&self) -> RwLockWriteGuard<'_, Arc<FileSystem>> {
+        loop {
+            if let Some(current) = within(self.connections.sleep(SWITCH_ATTEMPT), self.current.write()).await
+            {
+                return current;
+            }
+            self.gate.open();
+            let _ = self.connections.sleep(SWITCH_BACKOFF).await;
+        }
+    }
+
     /// Switches a paused mount to a new graph, and carries over the inodes and files that the kernel has open. Open
     /// directories follow at their next use.
     pub async fn switch_graph(&self, volume: &Arc<FileSystem>) {
         volume.stop_buffering().await;
-        let mut current = self.current.write().await;
+        let mut current = self.lock_graph().await;
         let before = std::mem::replace(&mut *current, Arc::clone(volume));
         self.is_distributed.store(volume.is_distributed(), Relaxed);
         self.shrinking.note_graph_switch(Instant::now());

@@ -13,7 +13,7 @@ use jiff::Timestamp;
 use rustc_hash::{FxHashMap, FxHashSet};
 use supervisor::{Slot, Table};
 
-use super::graph_switch::Admission;
+use super::admission::Admission;
 use super::{Handler, Outcome, to_fuse_errno};
 use crate::sync::locked;
 

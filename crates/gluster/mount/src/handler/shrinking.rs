@@ -9,7 +9,7 @@ use fuse::{Operation, Request};
 use gluster_client::Transport;
 
 use super::Handler;
-use super::graph_switch::Admission;
+use super::admission::Admission;
 use crate::sync::locked;
 
 /// How long a volfile is expected after a decommissioned subvolume is lost.

@@ -1,11 +1,12 @@
 //! Applies volfile changes to a running mount.
 
+use std::cell::Cell;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use fuse::MountFlags;
 use futures_executor::block_on;
-use gluster_client::Resources;
+use gluster_client::{Resources, Volume};
 
 use crate::connections::BrickConnections;
 use crate::handler::{Handler, Pause};
@@ -14,7 +15,7 @@ use crate::management::{Follower, watch};
 use crate::options::MountRequest;
 use crate::volfile::{Findings, Volfile};
 
-/// How long the mount stays paused for new bricks without which a subvolume has no quorum.
+/// How long the mount stays paused for starting bricks without which a subvolume has no quorum.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(20);
 const QUORUM_POLL: Duration = Duration::from_millis(20);
 
@@ -27,6 +28,23 @@ pub(super) struct VolfileFollower {
     connections: Arc<BrickConnections>,
     store: Arc<HandoverStore>,
     resources: Resources,
+    /// The number of subvolumes without a quorum that the current pause does not wait for.
+    excused: Cell<usize>,
+}
+
+/// A pause that ends only when the subvolumes have their quorum again. A change that is rolled back restarts its
+/// bricks, and leaves the volfile as it was.
+pub(super) struct QuorumPause<'a> {
+    follower: &'a VolfileFollower,
+    _pause: Pause<'a>,
+}
+
+impl Drop for QuorumPause<'_> {
+    fn drop(&mut self) {
+        if let Some(volume) = self.follower.connections.volume() {
+            self.follower.await_quorum(&volume);
+        }
+    }
 }
 
 impl VolfileFollower {
@@ -47,6 +65,7 @@ impl VolfileFollower {
             connections: Arc::clone(connections),
             store: Arc::clone(store),
             resources,
+            excused: Cell::new(0),
         }
     }
 
@@ -54,6 +73,14 @@ impl VolfileFollower {
     pub(super) fn follow(&self, text: String) {
         let MountRequest { servers, port, family, volume, .. } = &self.request;
         watch(servers, (*port, *family), true, volume, text, self);
+    }
+
+    fn await_quorum(&self, volume: &Volume) {
+        let deadline = Instant::now() + QUORUM_TIMEOUT;
+        while volume.unavailable_subvolumes().len() > self.excused.get() && Instant::now() < deadline {
+            std::thread::sleep(QUORUM_POLL);
+        }
+        self.excused.set(volume.unavailable_subvolumes().len());
     }
 
     fn switch(&self, text: &str) -> Result<Findings, Findings> {
@@ -64,17 +91,13 @@ impl VolfileFollower {
                 "a writable mount cannot turn read-only; mount it again",
             ));
         }
-        let unavailable = self.connections.volume().map_or(0, |old| old.unavailable_subvolumes().len());
         let (volume, bricks) = volfile
             .build_for_mount(&self.connections, &self.resources)
             .map_err(|why| Findings::refusal("the volfile", why))?;
         if let Err(why) = self.store.save_volfile(text) {
             tracing::warn!(%why, "cannot store the new volfile with the supervisor; a restarted daemon would use the old one");
         }
-        let deadline = Instant::now() + QUORUM_TIMEOUT;
-        while volume.unavailable_subvolumes().len() > unavailable && Instant::now() < deadline {
-            std::thread::sleep(QUORUM_POLL);
-        }
+        self.await_quorum(&volume);
         self.connections.set_timestamp_mode(volfile.times());
         block_on(self.handler.switch_graph(&volume));
         self.handler.set_translators(volfile.translators());
@@ -85,10 +108,11 @@ impl VolfileFollower {
 
 impl Follower for VolfileFollower {
     type Error = Findings;
-    type Pause<'a> = Pause<'a>;
+    type Pause<'a> = QuorumPause<'a>;
 
-    fn pause(&self) -> Pause<'_> {
-        block_on(self.handler.pause())
+    fn pause(&self) -> QuorumPause<'_> {
+        self.excused.set(self.connections.volume().map_or(0, |old| old.unavailable_subvolumes().len()));
+        QuorumPause { follower: self, _pause: block_on(self.handler.pause()) }
     }
 
     /// Switches the mount to the volfile `text`. If this client cannot serve that volfile, the mount refuses

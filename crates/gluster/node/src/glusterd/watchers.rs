@@ -19,14 +19,6 @@ struct Watcher {
     digest: Option<u64>,
     /// What the client last reported; `None` if it cannot pause.
     is_paused: Option<bool>,
-    /// The client is asked to pause until then.
-    pause_ends: Option<Instant>,
-}
-
-impl Watcher {
-    fn should_pause(&self) -> bool {
-        self.pause_ends.is_some_and(|end| Instant::now() < end)
-    }
 }
 
 /// Stands for a volfile, so that a watcher's size does not depend on its volume's.
@@ -34,13 +26,23 @@ fn digest(text: Option<&str>) -> Option<u64> {
     text.map(|text| xxh64(text.as_bytes(), 0))
 }
 
-/// The clients that have fetched a volfile, by connection id.
+/// The clients that have fetched a volfile, and the volumes whose mounts should pause.
 #[derive(Default)]
-pub struct Watchers(Mutex<HashMap<u64, Watcher>>);
+pub struct Watchers {
+    by_connection: Mutex<HashMap<u64, Watcher>>,
+    /// When each volume's pause ends. Locked after `by_connection`.
+    pauses: Mutex<HashMap<String, Instant>>,
+}
 
 impl Watchers {
     fn all(&self) -> MutexGuard<'_, HashMap<u64, Watcher>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.by_connection.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn pauses(&self) -> MutexGuard<'_, HashMap<String, Instant>> {
+        let mut pauses = self.pauses.lock().unwrap_or_else(PoisonError::into_inner);
+        pauses.retain(|_, end| Instant::now() < *end);
+        pauses
     }
 
     /// Records the volfile that a connection has fetched. `text` is `None` if there was no such volfile. Returns whether
@@ -59,27 +61,28 @@ impl Watchers {
             is_local,
             digest: digest(text),
             is_paused,
-            pause_ends: all.get(&connection.id).and_then(|known| known.pause_ends),
         };
-        let should_pause = watcher.should_pause();
         all.insert(connection.id, watcher);
-        should_pause
+        is_paused.is_some() && self.pauses().contains_key(mounted_volume(key))
     }
 
-    /// Asks the present mounts of a volume to pause until `end`, or to continue if that is `None`.
+    /// Asks a volume's mounts, also those that connect meanwhile, to pause until `end`, or to continue if that is `None`.
     pub fn set_pause(&self, volume: &str, end: Option<Instant>) {
-        for watcher in self.all().values_mut() {
+        match end {
+            Some(end) => self.pauses().insert(volume.to_owned(), end),
+            None => self.pauses().remove(volume),
+        };
+        for watcher in self.all().values() {
             if watcher.is_paused.is_some() && mounted_volume(&watcher.key) == volume {
-                watcher.pause_ends = end;
                 watcher.connection.notify(Callback::FetchSpec, &[]);
             }
         }
     }
 
-    /// The number of a volume's mounts that were asked to pause, and have not confirmed it.
+    /// The number of a volume's mounts that can pause, and have not confirmed it.
     pub fn running_mounts(&self, volume: &str) -> usize {
-        let is_running = |it: &&Watcher| it.should_pause() && it.is_paused == Some(false);
-        self.all().values().filter(is_running).filter(|it| mounted_volume(&it.key) == volume).count()
+        let is_running = |it: &&Watcher| it.is_paused == Some(false) && mounted_volume(&it.key) == volume;
+        self.all().values().filter(is_running).count()
     }
 
     /// Forgets the client on a connection that has closed, so that it is no longer notified of volfile
