@@ -3,11 +3,15 @@
 
 use std::fs::File;
 use std::io::{BufRead, BufReader};
+use std::time::Duration;
 
 use fuse::{Errno, Request};
 use gfs2_fs::ignoring_quota_limits;
 use rustix::process::Pid;
 use rustix::thread::{CapabilitySet, capabilities};
+
+const SLEEP_CHECK_INTERVAL: Duration = Duration::from_millis(2);
+const SLEEP_CHECKS_MAX: u32 = 1000;
 
 /// The thread that made a request.
 #[derive(Clone, Copy, Debug)]
@@ -44,24 +48,31 @@ impl Caller {
             line.strip_prefix("Groups:")
                 .is_some_and(|groups| groups.split_whitespace().any(|group| group.parse() == Ok(gid)))
         };
-        self.gid == gid || self.lines_of("status").any(lists_group)
+        self.gid == gid || lines_of(self.thread, "status").any(lists_group)
     }
 
     /// Whether the thread has a shared, writable mapping of a file with this inode number. This waits for the lock on
     /// the thread's address space, which its page fault may hold.
     pub fn maps_for_writing(&self, ino: u64) -> bool {
-        self.lines_of("maps").any(|line| {
-            let mut fields = line.split_whitespace();
-            matches!(fields.nth(1).map(str::as_bytes), Some([_, b'w', _, b's']))
-                && fields.nth(2).is_some_and(|number| number.parse() == Ok(ino))
-        })
+        shared_mappings(self.thread, ino).any(|is_writable| is_writable)
     }
 
-    fn lines_of(&self, name: &str) -> impl Iterator<Item = String> {
-        let file = File::open(format!("/proc/{}/{name}", self.thread));
-        // Names of files and commands need not be UTF-8.
-        let lines = file.into_iter().flat_map(|file| BufReader::new(file).split(b'\n').map_while(Result::ok));
-        lines.map(|line| String::from_utf8_lossy(&line).into_owned())
+    /// Whether the thread, which must be waiting for a reply, is submitting I/O through AIO or io_uring, or is one of
+    /// io_uring's own.
+    pub fn is_in_asynchronous_io(&self) -> bool {
+        lines_of(self.thread, "comm").any(|name| name.starts_with("iou-"))
+            || matches!(self.system_call(), Some(libc::SYS_io_submit | libc::SYS_io_uring_enter))
+    }
+
+    /// The kernel shows the number only once the thread is asleep.
+    fn system_call(&self) -> Option<libc::c_long> {
+        for _ in 0..SLEEP_CHECKS_MAX {
+            match lines_of(self.thread, "syscall").next()?.as_str() {
+                "running" => std::thread::sleep(SLEEP_CHECK_INTERVAL),
+                line => return line.split(' ').next()?.parse().ok(),
+            }
+        }
+        None
     }
 
     /// Runs a request, and again without quota limits if those refused it and the thread has `CAP_SYS_RESOURCE`.
@@ -74,6 +85,30 @@ impl Caller {
             outcome => outcome,
         }
     }
+}
+
+/// Whether a process in the daemon's PID namespace has a shared mapping of a file with this inode number. This waits
+/// for the lock on each address space.
+pub fn is_mapped_by_any_process(ino: u64) -> bool {
+    let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
+    let mut processes = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+    processes.any(|process| shared_mappings(process, ino).next().is_some())
+}
+
+/// Yields for each of a thread's shared mappings of the inode whether it is writable.
+fn shared_mappings(thread: u32, ino: u64) -> impl Iterator<Item = bool> {
+    lines_of(thread, "maps").filter_map(move |line| {
+        let mut fields = line.split_whitespace();
+        let &[_, write, _, b's'] = fields.nth(1)?.as_bytes() else { return None };
+        (fields.nth(2)?.parse() == Ok(ino)).then_some(write == b'w')
+    })
+}
+
+fn lines_of(thread: u32, name: &str) -> impl Iterator<Item = String> + use<> {
+    let file = File::open(format!("/proc/{thread}/{name}"));
+    // Names of files and commands need not be UTF-8.
+    let lines = file.into_iter().flat_map(|file| BufReader::new(file).split(b'\n').map_while(Result::ok));
+    lines.map(|line| String::from_utf8_lossy(&line).into_owned())
 }
 
 #[cfg(test)]

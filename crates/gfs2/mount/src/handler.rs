@@ -1,6 +1,7 @@
 //! Translates FUSE requests into file system operations.
 
 mod atime;
+mod durability;
 mod file;
 mod ioctl;
 mod locks;
@@ -30,11 +31,14 @@ use supervisor::mount::Traffic;
 use crate::attributes::{self, CACHE_TIMEOUT, attr, decode_device};
 use crate::caller::Caller;
 use crate::dentry_names::DentryNames;
+use crate::direct_writes::DirectWrites;
+use crate::failed_writes::FailedWrites;
 use crate::handover_table::HandoverTable;
 use crate::kernel_cache::may_cache_dentries;
 use crate::low_space::LowSpace;
 use crate::mappings::Mappings;
 use crate::options::MountRequest;
+use crate::sync_window;
 
 type Outcome = Result<Answer, Errno>;
 
@@ -64,6 +68,10 @@ pub struct Handler {
     /// Present if the mount has the kernel's writeback cache, which only earlier releases negotiated.
     pub low_space: Option<LowSpace>,
     mappings: Arc<Mappings>,
+    direct_writes: Arc<DirectWrites>,
+    failed_writes: FailedWrites,
+    /// The kernel does not pass on sync(2) and syncfs(2).
+    lacks_syncfs: bool,
     pub traffic: Traffic,
     notifier: Notifier<Arc<Device>>,
     /// The bits of the current `MountFlags`, which a remount changes.
@@ -113,6 +121,9 @@ impl Handler {
             // With the writeback cache, the kernel keeps the times itself, and gets no answer about holes.
             mappings: Arc::new(Mappings::new(is_resumed && low_space.is_none())),
             low_space,
+            direct_writes: Arc::default(),
+            failed_writes: FailedWrites::default(),
+            lacks_syncfs: sync_window::is_needed(),
             traffic: Traffic::default(),
             wants_zero_copy: request.over_io_uring,
             notifier,
@@ -213,23 +224,18 @@ impl Handler {
             // INTERRUPT needs no reply.
             return dlm.interrupt(request.number());
         }
+        let is_synchronous = is_non_idempotent(&request.operation).then(|| self.is_synchronous(&request));
         let _reply_guard = self.fs.begin_reply();
         let outcome: Outcome = Caller::of(&request).with_quota_privilege(|| self.answer_once(&request));
         if let (Some(shared), Ok(answer)) = (&self.shared, &outcome) {
             shared.names.observe(&request, answer);
         }
         if outcome.is_ok()
-            && self.is_synchronous(&request.operation)
-            && let Err(why) = self.fs.sync()
+            && let Some(Err(why)) = is_synchronous.map(|is_synchronous| self.sync_if(is_synchronous))
         {
             return call.answer(Err(why.errno()));
         }
         call.answer(outcome);
-    }
-
-    /// Whether `-o sync` or `-o dirsync` demands a commit before the reply. The kernel sends no FSYNC for metadata.
-    fn is_synchronous(&self, operation: &Operation<'_>) -> bool {
-        is_non_idempotent(operation) && self.flags().intersects(MountFlags::SYNCHRONOUS | MountFlags::DIRSYNC)
     }
 
     /// Answers the GETATTR requests deferred by `LowSpace`, each after writing back the file's dirty pages.

@@ -10,7 +10,9 @@ mod admin;
 mod attributes;
 mod caller;
 mod dentry_names;
+mod direct_writes;
 mod dlm;
+mod failed_writes;
 mod handler;
 mod handover_table;
 mod kernel_cache;
@@ -23,6 +25,7 @@ mod remount;
 mod report;
 mod second_mount;
 mod start;
+mod sync_window;
 mod worker;
 
 pub use options::command_line;

@@ -43,6 +43,10 @@ struct File {
     version: u64,
     /// The mode, owner and group that the kernel was last sent.
     permissions: Option<[u32; 3]>,
+    /// The size that the kernel was last sent.
+    size: Option<u64>,
+    /// No process had it mapped when it last became append-only.
+    is_sealed: bool,
 }
 
 /// Cached holes of one file that are to be written back, to be passed to `Mappings::written_back` afterwards.
@@ -163,6 +167,15 @@ impl Mappings {
         self.files().get(&ino).map_or(self.is_resumed, File::is_mappable)
     }
 
+    /// Records whether a file that becomes append-only is without mappings, so that any later store is forbidden.
+    pub fn set_sealed(&self, ino: u64, is_sealed: bool) {
+        self.change(ino, |file| file.is_sealed = is_sealed);
+    }
+
+    pub fn is_sealed(&self, ino: u64) -> bool {
+        self.files().get(&ino).is_some_and(|file| file.is_sealed)
+    }
+
     /// An upper bound on the dirty bytes that have no blocks yet.
     pub fn hole_bytes(&self) -> u64 {
         self.hole_bytes.load(Relaxed)
@@ -171,14 +184,16 @@ impl Mappings {
     /// Records attributes that are sent to the kernel. Returns whether a store can outdate their block count.
     pub fn report(&self, inode: &Attributes) -> bool {
         self.files().get_mut(&inode.ino).is_some_and(|file| {
-            file.permissions = Some(permissions(inode));
+            (file.permissions, file.size) = (Some(permissions(inode)), Some(inode.size));
             !file.holes.is_empty()
         })
     }
 
-    /// Whether the kernel was last sent the inode's current mode, owner and group.
-    pub fn has_reported(&self, inode: &Attributes) -> bool {
-        self.files().get(&inode.ino).is_some_and(|file| file.permissions == Some(permissions(inode)))
+    /// Whether the kernel was last sent the inode's current mode, owner and group, and if `with_size` its size.
+    pub fn has_reported(&self, inode: &Attributes, with_size: bool) -> bool {
+        self.files().get(&inode.ino).is_some_and(|file| {
+            file.permissions == Some(permissions(inode)) && (!with_size || file.size == Some(inode.size))
+        })
     }
 
     /// The listed holes of a file.

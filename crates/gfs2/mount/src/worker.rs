@@ -5,7 +5,6 @@ mod background;
 mod error;
 mod session;
 mod shared;
-mod sync_window;
 
 use std::fs::OpenOptions;
 use std::io;
@@ -37,6 +36,7 @@ use crate::low_space::LowSpace;
 use crate::options::MountRequest;
 use crate::remount::{Controller, REMOUNTED_OPTIONS};
 use crate::start::{DRBD_SOCKET_VARIABLE, NOT_RESTARTABLE};
+use crate::sync_window;
 
 /// The memory for the glocks and names of one inode that the kernel caches on a shared mount.
 const BYTES_PER_SHARED_INODE: u64 = 1536;

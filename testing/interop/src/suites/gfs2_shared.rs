@@ -85,6 +85,12 @@ const SCENARIOS: &[Scenario<Reusable>] = &[
         needs: &[Need::All(NEEDS), Need::Program("python3"), Need::Program("chattr")],
         run: system_calls,
     },
+    Scenario {
+        name: "stale-sizes",
+        quick: true,
+        needs: &[Need::All(NEEDS), Need::Program("python3")],
+        run: stale_sizes,
+    },
     together!("two-nodes", false, 2, ALL),
     breaks!("power-cut-of-one-of-two", false, 2),
     breaks!("hung-server-of-two", false, 2),
@@ -136,8 +142,9 @@ fn formatted_pair(left: &mut Reusable) -> anyhow::Result<Stage> {
 /// The data of a small file lies in its dinode, so only a commit brings it to the disk.
 fn synchronous_writes(left: &mut Reusable) -> anyhow::Result<()> {
     let stage: Stage = formatted_pair(left)?;
-    let cases: [(&str, &str); 5] = [
+    let cases: [(&str, &str); 6] = [
         ("rw", "touch flagged && chattr +S flagged && echo $text >>flagged"),
+        ("rw", "setfattr -n user.name -v $text flagged"),
         ("rw", "echo $text | dd of=a oflag=dsync"),
         ("rw", "echo $text | dd of=b oflag=sync"),
         ("sync", "echo $text >c"),
@@ -176,6 +183,27 @@ fn system_calls(left: &mut Reusable) -> anyhow::Result<()> {
     stage.lab.inside("a", "fallocate --length 220M /clustered/most");
     run("a", "full", "full_disk");
     stage.unmount(0);
+    left.stage = Some(stage);
+    Ok(())
+}
+
+/// FUSE does not refresh a file's size for a page fault, or for the cleanup after a failed write.
+fn stale_sizes(left: &mut Reusable) -> anyhow::Result<()> {
+    let stage = formatted_pair(left)?;
+    [0, 1].iter().for_each(|node| stage.mount(*node));
+    let on = |server: &str, script: &str| stage.lab.inside(server, &format!("cd /clustered && {script}"));
+    on("a", &format!("cat >/run/stale_size.py <<'END'\n{}END", include_str!("gfs2_shared/stale_size.py")));
+    std::thread::scope(|scope| {
+        scope.spawn(|| on("a", "timeout 60 python3 /run/stale_size.py"));
+        on("a", "timeout 60 sh -c 'until [ -e /run/opened ]; do sleep 0.1; done'");
+        on("b", "for name in failing remapped; do head -c 8192 /dev/zero | tr '\\0' b >>$name; done");
+        on(
+            "b",
+            "for size in 16M 1M 64K; do while fallocate -l $size $(mktemp -p .); do :; done; done; sync .",
+        );
+        on("a", "touch /run/appended");
+    });
+    [0, 1].iter().for_each(|node| stage.unmount(*node));
     left.stage = Some(stage);
     Ok(())
 }

@@ -60,6 +60,11 @@ impl FileSystem {
         self.commit()
     }
 
+    /// Whether an operation that has just completed may miss every commit until the whole journal is written in place.
+    pub fn is_checkpointing(&self) -> bool {
+        self.journal_writer.is_checkpointing()
+    }
+
     /// Makes all completed operations durable.
     pub(crate) fn commit(&self) -> Result<(), Error> {
         let Some(wanted) = self.core()?.log().map(Log::newest_generation) else { return Ok(()) };
@@ -219,11 +224,13 @@ impl FileSystem {
             // The journal is closed, as during a freeze, and the disk must not change.
             return Ok(());
         }
-        if self.core()?.log().is_some_and(Log::is_dirty) {
-            self.write_transaction(guard, FLUSH_NORMAL)?;
-        }
-        self.checkpoint(guard)?;
-        self.write_transaction(guard, FLUSH_NORMAL)
+        self.journal_writer.checkpointing(|| {
+            if self.core()?.log().is_some_and(Log::is_dirty) {
+                self.write_transaction(guard, FLUSH_NORMAL)?;
+            }
+            self.checkpoint(guard)?;
+            self.write_transaction(guard, FLUSH_NORMAL)
+        })
     }
 
     /// Commits and checkpoints in the background whenever the journal fills up, so that operations need not

@@ -44,6 +44,8 @@ pub(crate) struct JournalWriter {
     data_written: Condvar,
     /// Number of device flushes started so far.
     flushes: AtomicU64,
+    /// The holder of the flush lock is emptying the journal.
+    is_checkpointing: AtomicBool,
     /// A background thread flushes the journal. Otherwise operations do that themselves.
     has_thread: AtomicBool,
     /// Wakes the thread that flushes the journal in the background. Used with the mutex that guards the file
@@ -65,6 +67,18 @@ impl JournalWriter {
     /// Takes the flush lock. It must be taken before the mutex of the in-core state.
     pub fn lock(&self) -> FlushGuard<'_> {
         FlushGuard(self.durable.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Runs `checkpoint`, which must begin with a commit.
+    pub fn checkpointing<T>(&self, checkpoint: impl FnOnce() -> T) -> T {
+        self.is_checkpointing.store(true, Relaxed);
+        let outcome = checkpoint();
+        self.is_checkpointing.store(false, Relaxed);
+        outcome
+    }
+
+    pub fn is_checkpointing(&self) -> bool {
+        self.is_checkpointing.load(Relaxed)
     }
 
     /// Registers an operation's data writes, which delay the commit of transaction `generation`.

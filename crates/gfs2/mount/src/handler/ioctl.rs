@@ -28,11 +28,12 @@ impl Handler {
         let is_directory = inode.file_type() == Some(FileType::Directory);
         let set = |flags: Option<(Flags, Flags)>| {
             let (wanted, mask) = flags.ok_or(Errno::OPNOTSUPP)?;
-            if wanted.contains(Flags::IMMUTABLE) || wanted.contains(Flags::APPEND_ONLY) {
-                self.write_back_before_protection(ino)?;
+            if wanted.contains(Flags::APPEND_ONLY) && !inode.flags.contains(Flags::APPEND_ONLY) {
+                self.prepare_append_only(ino)?;
             }
             self.fs.set_flags(ino, wanted, mask).map_err(errno_of)?;
             self.invalidate_attributes(ino);
+            self.sync_change(&inode).map_err(errno_of)?;
             Ok(Answer::Ioctl(0, Vec::new()))
         };
         match args.cmd {

@@ -4,12 +4,12 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use fuse::abi::{FATTR_MTIME, FATTR_SIZE, GETATTR_FH, WRITE_CACHE};
+use fuse::abi::{FATTR_MTIME, FATTR_SIZE, GETATTR_FH, WRITE_CACHE, WriteIn};
 use fuse::{Errno, Operation, Request};
-use gfs2_fs::ReadExtent;
+use gfs2_fs::{Attributes, Flags, ReadExtent};
 
 use super::{Handler, errno_of, is_non_idempotent};
-use crate::caller::Caller;
+use crate::caller::{Caller, is_mapped_by_any_process};
 use crate::kernel_cache::notify_within;
 use crate::mappings::{WHOLE_FILE, WriteBack};
 
@@ -19,6 +19,10 @@ const WRITE_BACK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long chattr(1) waits for a writeback, after which it fails.
 const PROTECTION_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Set in the handle of a file that was append-only when it was opened. The kernel writes a page back with the handle
+/// of a file that was mapped.
+pub(super) const OPENED_APPEND_ONLY: u64 = 1 << 63;
 
 /// How long the reply to a refused write waits for the removal of its pages. The writer may have the last one locked.
 const DISCARD_TIMEOUT: Duration = Duration::from_millis(50);
@@ -45,16 +49,20 @@ impl Handler {
             Operation::Setattr(args) if args.valid & (FATTR_MTIME | FATTR_SIZE) == FATTR_MTIME => {
                 self.write_back_file(ino, WRITE_BACK_TIMEOUT);
             }
-            _ if self.mappings.hole_bytes() == 0 => {}
             // The kernel passes the reply on to stat(2), but does not keep it after an invalidation. It must
-            // therefore have no news for a permission check, nor be meant for an open file's size.
+            // therefore have no news for a permission check, nor of another node's change of the size, nor be meant
+            // for an open file's size.
             Operation::Getattr(args) if args.getattr_flags & GETATTR_FH == 0 => {
-                if let Some(holes) = self.mappings.listed_holes(ino)
-                    && self.fs.attributes(ino).is_ok_and(|inode| self.mappings.has_reported(&inode))
+                if let Some(holes) = self.mappings.possible_holes(ino)
+                    && self
+                        .fs
+                        .attributes(ino)
+                        .is_ok_and(|inode| self.mappings.has_reported(&inode, self.is_shared))
                 {
                     self.write_back(vec![holes]);
                 }
             }
+            _ if self.mappings.hole_bytes() == 0 => {}
             Operation::Statfs => _ = self.write_back(self.mappings.all_listed_holes(ino, &(0..0))),
             Operation::Write(write, _) if write.write_flags & WRITE_CACHE == 0 => {
                 let bytes = write.offset..write.offset.saturating_add(write.size.into());
@@ -71,9 +79,22 @@ impl Handler {
         self.write_back(Vec::from_iter(self.mappings.possible_holes(ino)))
     }
 
-    /// Writes back a file's dirty pages before a flag makes the daemon refuse them.
-    pub(super) fn write_back_before_protection(&self, ino: u64) -> Result<(), Errno> {
-        self.write_back_file(ino, PROTECTION_TIMEOUT).then_some(()).ok_or(Errno::BUSY)
+    /// Prepares for `chattr +a`. A mapping that is just being removed may still have dirty pages.
+    pub(super) fn prepare_append_only(&self, ino: u64) -> Result<(), Errno> {
+        let is_unmapped = self.mappings.is_mappable(ino)
+            && notify_within(WRITE_BACK_TIMEOUT, move || is_mapped_by_any_process(ino)) == Some(false);
+        if is_unmapped && !self.write_back_file(ino, PROTECTION_TIMEOUT) {
+            return Err(Errno::BUSY);
+        }
+        self.mappings.set_sealed(ino, is_unmapped);
+        Ok(())
+    }
+
+    /// Whether a writeback is from a mapping that the kernel's GFS2 would have refused: one that was made while the
+    /// file was append-only. Earlier mappings keep their stores.
+    pub(super) fn is_from_forbidden_mapping(&self, inode: &Attributes, write: &WriteIn) -> bool {
+        inode.flags.contains(Flags::APPEND_ONLY)
+            && (write.fh & OPENED_APPEND_ONLY != 0 || self.mappings.is_sealed(inode.ino))
     }
 
     /// Removes the bytes of a refused write from the page cache, where readers would still find them.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use fuse::abi::{
     FATTR_KILL_SUIDGID, FATTR_SIZE, FallocateIn, SetattrIn, WRITE_CACHE, WRITE_KILL_SUIDGID, WriteIn,
 };
-use fuse::{Answer, Call, Errno, MountFlags, Operation, Request};
+use fuse::{Answer, Call, Errno, Operation, Request};
 use gfs2_fs::{Attributes, Error, Flags, HandoverKey, HandoverStore, for_request};
 use rustix::thread::CapabilitySet;
 
@@ -29,7 +29,7 @@ pub(super) fn is_protected(inode: &Attributes) -> bool {
     inode.flags.contains(Flags::IMMUTABLE) || inode.flags.contains(Flags::APPEND_ONLY)
 }
 
-fn is_writeback(write: &WriteIn) -> bool {
+pub(super) fn is_writeback(write: &WriteIn) -> bool {
     write.write_flags & WRITE_CACHE != 0
 }
 
@@ -61,11 +61,25 @@ impl Handler {
         let request = call.request();
         let Operation::Write(write, bytes) = request.operation else { return };
         let (node, ino, number) = (request.node, self.ino(request.node), request.unique.number());
+        let track = |offset| {
+            let may_be_undone =
+                !is_writeback(write) && self.mappings.is_mappable(ino) && self.fs.has_cached_pages(ino);
+            may_be_undone.then(|| self.direct_writes.add(number, ino, offset, bytes))
+        };
+        let unanswered = (!is_append(write)).then(|| track(write.offset)).flatten();
+        let content = match is_writeback(write) {
+            true => self.direct_writes.overlay(ino, write.offset, bytes),
+            false => bytes.into(),
+        };
         let written = Caller::of(&request)
-            .with_quota_privilege(|| self.write_once(&request, write, bytes, handover).map_err(errno_of));
+            .with_quota_privilege(|| self.write_once(&request, write, &content, handover).map_err(errno_of));
+        // A page may have been read since the first check.
+        let unanswered = unanswered.or_else(|| track(written.ok()?));
         let size = write.size;
-        if written == Err(Errno::PERM) && is_writeback(write) {
-            self.discard_pages(ino, write.offset, size);
+        match written {
+            Err(Errno::PERM) if is_writeback(write) => self.discard_pages(ino, write.offset, size),
+            Err(_) if !is_writeback(write) => self.failed_writes.add(ino),
+            _ => {}
         }
         match written {
             Ok(offset) if !is_writeback(write) && self.fs.has_cached_pages(ino) => {
@@ -75,11 +89,13 @@ impl Handler {
                 let (notifier, handover) = (self.notifier.clone(), Arc::clone(handover));
                 spawn_notification(move || {
                     let _ = notifier.invalidate_inode(node, offset as i64, size.into());
+                    drop(unanswered);
                     call.answer(Ok(Answer::Written(size)));
                     handover.remove(HandoverKey::Written(number));
                 });
             }
             written => {
+                drop(unanswered);
                 call.answer(written.map(|_| Answer::Written(size)));
                 handover.remove(HandoverKey::Written(number));
             }
@@ -112,7 +128,8 @@ impl Handler {
     fn admit_write(&self, request: &Request<'_>, inode: &Attributes, write: &WriteIn) -> Result<(), Error> {
         if is_writeback(write) {
             // The writeback cache sends whole pages of appends, and writes from before the flag was set.
-            return if is_protected(inode) && self.low_space.is_none() { Err(REFUSED) } else { Ok(()) };
+            let is_refused = self.low_space.is_none() && self.is_from_forbidden_mapping(inode, write);
+            return if is_refused { Err(REFUSED) } else { Ok(()) };
         }
         // `O_APPEND` alone proves nothing, because of `RWF_NOAPPEND`. A shared mount chooses the offset itself, and
         // a resent append may have been executed.
@@ -134,20 +151,6 @@ impl Handler {
             self.invalidate_attributes(inode.ino);
         }
         Ok(())
-    }
-
-    /// The kernel sends no FSYNC after a synchronous write that bypasses its page cache. It marks the write with
-    /// `O_DSYNC`, also for `O_SYNC`, `RWF_DSYNC` and `-o sync`.
-    fn sync_write(&self, inode: &Attributes, write: &WriteIn) -> Result<(), Error> {
-        let is_synchronous = write.flags & libc::O_DSYNC as u32 != 0 || inode.flags.contains(Flags::SYNC);
-        if is_synchronous && !is_writeback(write) { self.fs.sync() } else { Ok(()) }
-    }
-
-    /// Commits a change other than a write if `chattr +S` or `-o sync` demands it. The kernel sends no FSYNC.
-    fn sync_change(&self, inode: &Attributes) -> Result<(), Error> {
-        let is_synchronous =
-            inode.flags.contains(Flags::SYNC) || self.flags().contains(MountFlags::SYNCHRONOUS);
-        if is_synchronous { self.fs.sync() } else { Ok(()) }
     }
 
     pub(super) fn allocate(&self, ino: u64, args: &FallocateIn, caller: Caller) -> Result<(), Error> {
@@ -177,6 +180,9 @@ impl Handler {
         caller: Caller,
     ) -> Result<Attributes, Error> {
         if args.valid & FATTR_SIZE != 0 {
+            if self.failed_writes.take(ino) && caller.is_in_asynchronous_io() {
+                return self.fs.attributes(ino);
+            }
             let inode = self.fs.attributes(ino)?;
             if is_protected(&inode) {
                 return Err(REFUSED);

@@ -224,8 +224,10 @@ def protected_files():
     for flag in "a", "i":
         early = create(flag, old)
         with mmap.mmap(early, 0) as pages:
-            pages[:4] = b"own\n"
+            pages[:2] = b"ow"
             chattr("+" + flag, flag)
+            pages[2:4] = b"n\n"
+            pages.flush()
         refused(errno.EPERM, os.open, flag, os.O_WRONLY)
         refused(errno.EPERM, os.truncate, flag, 0)
         refused(errno.EPERM, fallocate, early, 3, 0, PAGE)
@@ -245,24 +247,27 @@ def protected_files():
     os.write(log, b"more")
     os.utime("a")
 
-    def mapped():
-        with mmap.mmap(log, 0) as pages:
+    unmapped = create("b", b"own\n" + old[4:] + b"more")
+    chattr("+a", "b")
+
+    def mapped(file, name):
+        with mmap.mmap(file, 0) as pages:
             pages[:4] = b"new\n"
             # Without close(2), which may report the refused writeback.
-            assert os.read(os.open("a", os.O_RDONLY), 4) == b"own\n"
+            assert os.read(os.open(name, os.O_RDONLY), 4) == b"own\n"
             pages.flush()
 
-    def without_append():
-        fcntl.fcntl(log, fcntl.F_SETFL, 0)
-        os.pwrite(log, b"new\n", 0)
+    def without_append(file, _):
+        fcntl.fcntl(file, fcntl.F_SETFL, 0)
+        os.pwrite(file, b"new\n", 0)
 
     # The kernel's GFS2 refuses the first call of each, and Lockstep the write.
-    for attempt in mapped, without_append:
+    for attempt, file, name in (mapped, log, "a"), (mapped, unmapped, "b"), (without_append, log, "a"):
         try:
-            attempt()
+            attempt(file, name)
         except PermissionError:
             pass
-        assert content("a") == b"own\n" + old[4:] + b"more", attempt.__name__
+        assert content(name) == b"own\n" + old[4:] + b"more", (attempt.__name__, name)
 
     os.mkdir("directory")
     chattr("+a", "directory")

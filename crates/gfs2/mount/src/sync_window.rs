@@ -15,7 +15,7 @@ const SYNCFS_KERNEL: (u32, u32) = (6, 18);
 const COMMIT_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Whether sync(2) and syncfs(2) return without the daemon's knowledge.
-pub(super) fn is_needed() -> bool {
+pub fn is_needed() -> bool {
     !sends_syncfs(&rustix::system::uname().release().to_string_lossy())
 }
 
@@ -25,14 +25,14 @@ fn sends_syncfs(release: &str) -> bool {
 }
 
 /// Whether a single-node mount can do without the page cache. Writes to two blocks of one sector would collide.
-pub(super) fn allows_direct_io(device: &FileDevice) -> bool {
+pub fn allows_direct_io(device: &FileDevice) -> bool {
     let topology = device.topology().ok().flatten();
     topology.is_some_and(|topology| gfs2_fs::check_sector_size(device, topology.logical_sector_bytes).is_ok())
 }
 
 /// Commits all changes at short intervals until `is_ended` disconnects. Unlike the other periodic tasks, it waits for no
 /// glock.
-pub(super) fn commit_often(fs: &FileSystem, is_ended: &Receiver<()>) {
+pub fn commit_often(fs: &FileSystem, is_ended: &Receiver<()>) {
     let mut begun = Instant::now();
     while is_ended.recv_timeout(COMMIT_INTERVAL.saturating_sub(begun.elapsed()))
         == Err(RecvTimeoutError::Timeout)

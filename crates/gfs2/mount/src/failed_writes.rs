@@ -1,0 +1,50 @@
+//! Recognises the truncation with which the kernel cleans up after a failed asynchronous write.
+//!
+//! The kernel truncates the file to the size that it has cached. On a shared mount that would remove what other nodes
+//! have appended. Nothing in the request tells it from ftruncate(2), or from io_uring's equivalent.
+
+use std::collections::VecDeque;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+/// The kernel sends the truncation before the write returns, but only if that was asynchronous and would have grown the file.
+const DELAY_MAX: Duration = Duration::from_secs(5);
+const FAILURES_MAX: usize = 256;
+
+/// The inodes on which a write has failed, and when.
+#[derive(Default)]
+pub struct FailedWrites(Mutex<VecDeque<(u64, Instant)>>);
+
+impl FailedWrites {
+    fn all(&self) -> MutexGuard<'_, VecDeque<(u64, Instant)>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn add(&self, ino: u64) {
+        let mut all = self.all();
+        all.retain(|(other, _)| *other != ino);
+        all.truncate(FAILURES_MAX - 1);
+        all.push_front((ino, Instant::now()));
+    }
+
+    /// Forgets the inode's failure, and returns whether it had a recent one.
+    pub fn take(&self, ino: u64) -> bool {
+        let mut all = self.all();
+        let index = all.iter().position(|(other, _)| *other == ino);
+        index.and_then(|index| all.remove(index)).is_some_and(|(_, at)| at.elapsed() < DELAY_MAX)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_failures_of_a_file_count_once_and_take_bounded_memory() {
+        let failed = FailedWrites::default();
+        [7, 7].into_iter().for_each(|ino| failed.add(ino));
+        assert_eq!([8, 7, 7].map(|ino| failed.take(ino)), [false, true, false]);
+        (0..1000).for_each(|ino| failed.add(ino));
+        assert_eq!(failed.all().len(), FAILURES_MAX);
+    }
+}

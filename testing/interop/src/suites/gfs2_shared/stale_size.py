@@ -1,0 +1,40 @@
+"""Uses files that another node has grown, and whose disk it has filled, since this kernel learnt their sizes."""
+
+import ctypes, errno, mmap, os, platform, struct, time
+
+PAGE = 4096
+IO_SETUP, IO_SUBMIT, IO_GETEVENTS = {"x86_64": (206, 209, 208), "aarch64": (0, 2, 4)}[platform.machine()]
+syscall = ctypes.CDLL(None).syscall
+
+
+def write_asynchronously(file, offset, size):
+    """Returns the result of a write through io_submit(2)."""
+    context, data, event = ctypes.c_ulong(), mmap.mmap(-1, size), ctypes.create_string_buffer(32)
+    address = ctypes.addressof(ctypes.c_char.from_buffer(data))
+    request = ctypes.create_string_buffer(struct.pack("QIIHhIQQqQII", 0, 0, 0, 1, 0, file, address, size, offset, 0, 0, 0))
+    assert syscall(IO_SETUP, 1, ctypes.byref(context)) == 0
+    assert syscall(IO_SUBMIT, context, ctypes.c_long(1), ctypes.byref(ctypes.c_void_p(ctypes.addressof(request)))) == 1
+    assert syscall(IO_GETEVENTS, context, ctypes.c_long(1), ctypes.c_long(1), event, None) == 1
+    return struct.unpack("QQqq", event)[2]
+
+
+def create(name, size, flags=0):
+    file = os.open(name, os.O_RDWR | os.O_CREAT | flags)
+    os.ftruncate(file, size)
+    return file
+
+
+failing, remapped = create("failing", PAGE, os.O_DIRECT), create("remapped", 2 * PAGE)
+holes = mmap.mmap(remapped, 0)
+holes[0] = 1
+open("/run/opened", "w")
+while not os.path.exists("/run/appended"):
+    time.sleep(0.05)
+
+assert write_asynchronously(failing, 1 << 30, 1 << 20) == -errno.ENOSPC
+assert (size := os.fstat(failing).st_size) == 3 * PAGE, f"after a failed write the size is {size}"
+
+os.ftruncate(failing, PAGE)
+assert os.fstat(failing).st_size == PAGE
+
+assert mmap.mmap(remapped, 0)[-1] == ord("b")
