@@ -24,6 +24,17 @@ const KERNEL_STATE: &[&str] = &[
 /// Texts by which a test shows that it stacks device-mapper on the scratch device.
 const DEVICE_MAPPER: &[&str] = &["_require_dm_target", "_require_log_writes"];
 
+/// Requirements that neither GFS2 nor GlusterFS meets. A test with one of them declines before it uses the kernel.
+const ABSENT_FEATURES: &[&str] = &[
+    "_require_scratch_reflink",
+    "_require_test_reflink",
+    "_require_scratch_dedupe",
+    "_require_test_dedupe",
+    "_require_scratch_encryption",
+    "_require_scratch_verity",
+    "_require_xfs_io_command exchangerange",
+];
+
 const STRESS: &[&str] = &["fsstress", "fsx", "FSX", "_require_fio", " stress", " enospc"];
 
 /// One test of the group.
@@ -40,11 +51,12 @@ impl Test {
     pub fn new(number: &str, script: &str) -> Self {
         let code = script.lines().filter(|line| !line.trim_start().starts_with('#'));
         let mentions = |texts: &[&str]| code.clone().any(|line| texts.iter().any(|text| line.contains(text)));
+        let runs = !mentions(ABSENT_FEATURES);
         Self {
             number: number.to_owned(),
-            uses_kernel_state: mentions(KERNEL_STATE),
-            uses_device_mapper: mentions(DEVICE_MAPPER),
-            is_stress: mentions(STRESS),
+            uses_kernel_state: runs && mentions(KERNEL_STATE),
+            uses_device_mapper: runs && mentions(DEVICE_MAPPER),
+            is_stress: runs && mentions(STRESS),
         }
     }
 
