@@ -28,6 +28,7 @@ use rustc_hash::FxHashSet;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use supervisor::mount::Traffic;
 
+use crate::append_order::AppendOrder;
 use crate::attributes::{self, CACHE_TIMEOUT, attr, decode_device};
 use crate::caller::Caller;
 use crate::dentry_names::DentryNames;
@@ -68,6 +69,7 @@ pub struct Handler {
     /// Present if the mount has the kernel's writeback cache, which only earlier releases negotiated.
     pub low_space: Option<LowSpace>,
     mappings: Arc<Mappings>,
+    append_order: AppendOrder,
     direct_writes: Arc<DirectWrites>,
     failed_writes: FailedWrites,
     /// The kernel does not pass on sync(2) and syncfs(2).
@@ -121,6 +123,7 @@ impl Handler {
             // With the writeback cache, the kernel keeps the times itself, and gets no answer about holes.
             mappings: Arc::new(Mappings::new(is_resumed && low_space.is_none())),
             low_space,
+            append_order: AppendOrder::default(),
             direct_writes: Arc::default(),
             failed_writes: FailedWrites::default(),
             lacks_syncfs: sync_window::is_needed(),

@@ -7,6 +7,7 @@
 //! A mount survives a crash or upgrade of its worker, unless it uses io_uring.
 
 mod admin;
+mod append_order;
 mod attributes;
 mod caller;
 mod dentry_names;

@@ -13,6 +13,7 @@ use gfs2_fs::{Attributes, Error, Flags, HandoverKey, HandoverStore, for_request}
 use rustix::thread::CapabilitySet;
 
 use super::{Handler, Outcome, errno_of, now};
+use crate::append_order::{Part, Turn};
 use crate::caller::Caller;
 use crate::handover_table::HandoverTable;
 use crate::kernel_cache::spawn_notification;
@@ -42,6 +43,8 @@ impl Handler {
     pub(super) fn write(&self, request: &Request<'_>, write: &WriteIn, bytes: &[u8]) -> Outcome {
         let ino = self.ino(request.node);
         let inode = self.fs.attributes(ino).map_err(errno_of)?;
+        // Otherwise the kernel's offset is used, in any order.
+        let _turn = is_protected(&inode).then(|| self.await_earlier_parts(request, write));
         let done =
             self.admit_write(request, &inode, write).and_then(|()| self.fs.write(ino, write.offset, bytes));
         if let Some(low_space) = &self.low_space {
@@ -71,8 +74,10 @@ impl Handler {
             true => self.direct_writes.overlay(ino, write.offset, bytes),
             false => bytes.into(),
         };
+        let turn = self.await_earlier_parts(&request, write);
         let written = Caller::of(&request)
             .with_quota_privilege(|| self.write_once(&request, write, &content, handover).map_err(errno_of));
+        drop(turn);
         // A page may have been read since the first check.
         let unanswered = unanswered.or_else(|| track(written.ok()?));
         let size = write.size;
@@ -100,6 +105,16 @@ impl Handler {
                 handover.remove(HandoverKey::Written(number));
             }
         }
+    }
+
+    fn await_earlier_parts(&self, request: &Request<'_>, write: &WriteIn) -> Option<Turn<'_>> {
+        let ino = self.ino(request.node);
+        let may_have_overtaken = || {
+            self.fs.attributes_for_change(ino).is_ok_and(|inode| inode.size != write.offset)
+                && Caller::of(request).is_in_asynchronous_io()
+        };
+        let part = Part { ino, offset: write.offset, len: write.size };
+        is_append(write).then(|| self.append_order.enter(part, may_have_overtaken))
     }
 
     /// Executes a WRITE, or completes it if a previous worker began it. Returns its offset.

@@ -7,9 +7,11 @@ IO_SETUP, IO_SUBMIT, IO_GETEVENTS = {"x86_64": (206, 209, 208), "aarch64": (0, 2
 syscall = ctypes.CDLL(None).syscall
 
 
-def write_asynchronously(file, offset, size):
+def write_asynchronously(file, offset, content):
     """Returns the result of a write through io_submit(2)."""
+    size = len(content)
     context, data, event = ctypes.c_ulong(), mmap.mmap(-1, size), ctypes.create_string_buffer(32)
+    data[:] = content
     address = ctypes.addressof(ctypes.c_char.from_buffer(data))
     request = ctypes.create_string_buffer(struct.pack("QIIHhIQQqQII", 0, 0, 0, 1, 0, file, address, size, offset, 0, 0, 0))
     assert syscall(IO_SETUP, 1, ctypes.byref(context)) == 0
@@ -24,6 +26,12 @@ def create(name, size, flags=0):
     return file
 
 
+# The kernel splits each of these appends into requests of 1 MiB.
+log, records = create("log", 0, os.O_DIRECT | os.O_APPEND), [os.urandom((2 << 20) + PAGE) for _ in range(10)]
+for record in records:
+    assert write_asynchronously(log, 0, record) == len(record)
+assert open("log", "rb").read() == b"".join(records), "the parts of an append are out of order"
+
 failing, remapped = create("failing", PAGE, os.O_DIRECT), create("remapped", 2 * PAGE)
 holes = mmap.mmap(remapped, 0)
 holes[0] = 1
@@ -31,7 +39,7 @@ open("/run/opened", "w")
 while not os.path.exists("/run/appended"):
     time.sleep(0.05)
 
-assert write_asynchronously(failing, 1 << 30, 1 << 20) == -errno.ENOSPC
+assert write_asynchronously(failing, 1 << 30, bytes(1 << 20)) == -errno.ENOSPC
 assert (size := os.fstat(failing).st_size) == 3 * PAGE, f"after a failed write the size is {size}"
 
 os.ftruncate(failing, PAGE)
