@@ -254,7 +254,7 @@ impl Runner {
     pub fn run_until(&mut self, what: &str, is_done: impl Fn(&Self) -> bool) {
         let start = self.world.lock().now;
         while !is_done(self) {
-            let until = start + JOB_TIMEOUT + self.world.lock().silent_for;
+            let until = start + JOB_TIMEOUT + self.world.lock().time_spent_on_silent_clients();
             assert!(self.step(until), "{what} does not come to an end");
         }
     }

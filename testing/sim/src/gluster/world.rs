@@ -354,8 +354,14 @@ impl World {
         let (client, brick) = (*client, *brick);
         let line = || format!("c{client}>b{brick} {}", trace::format_call(message, answer.reply.as_deref()));
         self.note(line);
-        if matches!(broken, Some(CompoundError::Revoked)) && self.silent_for > 0 {
-            self.note(|| format!("== b{brick} disconnects c{client}, which has used a revoked lease"));
+        let is_justified = match broken {
+            Some(CompoundError::Revoked) => self.silent_for > 0,
+            // The write that a deferred dirty mark announces must not run without it.
+            Some(CompoundError::Deferred(rustix::io::Errno::NOSPC)) => self.had_full_disk,
+            _ => false,
+        };
+        if is_justified {
+            self.note(|| format!("== b{brick} disconnects c{client}: {broken:?}"));
             self.had_fault = true;
             self.notify(answer.upcalls);
             self.grant(answer.unblocked);

@@ -18,6 +18,9 @@ use super::world::{SharedWorld, World};
 const BUFFERS_MAX: usize = 6;
 const APPENDS_MAX: usize = 3;
 
+/// The longest time for which a brick keeps what a dead client was changing.
+const DEAD_CLIENT_WAIT: u64 = 60 * super::S;
+
 #[derive(Default)]
 struct Stored {
     client: usize,
@@ -77,6 +80,11 @@ impl World {
         for (_, stored) in self.write_buffers.stored.extract_if(.., |_, it| it.client == client) {
             stored.operations.iter().for_each(|id| self.history.end(*id, end, false));
         }
+    }
+
+    /// An upper bound on the time for which bricks have waited for clients that were silent or had lost power.
+    pub fn time_spent_on_silent_clients(&self) -> u64 {
+        self.silent_for + self.write_buffers.power_cuts.len() as u64 * DEAD_CLIENT_WAIT
     }
 
     fn stored(&mut self, number: u32) -> &mut Stored {

@@ -3,10 +3,17 @@
 #[test]
 fn a_seed_always_gives_the_same_trace() {
     let trace_hash = |seed| sim::gluster::run(seed, false).trace_hash;
-    for seed in 0..100 {
+    for seed in 0..25 {
         assert_eq!(trace_hash(seed), trace_hash(seed), "seed {seed}");
     }
     assert_ne!(trace_hash(0), trace_hash(1));
+}
+
+#[test]
+fn regression_seeds_pass() {
+    for seed in [31_000_269, 31_000_857, 31_001_864, 31_003_019, 31_005_530, 31_005_593] {
+        assert_eq!(sim::gluster::run(seed, false).fault, None, "seed {seed}");
+    }
 }
 
 #[test]

@@ -14,6 +14,8 @@ pub(crate) struct Replies {
     pub(super) all: Vec<(usize, Result<RawReply, Errno>)>,
     /// The bricks on which this AFR transaction created a new file or directory.
     pub created: BrickSet,
+    /// The change has succeeded only on stale bricks, and all good copies have refused it. Self-heal will undo it.
+    pub(super) is_overruled: bool,
     /// The brick connections that were current when the transaction ran, so that a later reconnect can be
     /// detected.
     pub connected: Option<ConnectionSnapshot>,

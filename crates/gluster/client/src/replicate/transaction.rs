@@ -178,6 +178,7 @@ impl Replicate {
             // refusal. After EIO, DHT would create it on another subvolume too.
             if (concluded == Err(Errno::EXIST)
                 || concluded == Err(Errno::IO) && transaction.creates.is_some())
+                && !replies.is_overruled
                 && self.has_quorum(replies.succeeded().union(replies.unreachable().intersection(bricks)))
             {
                 return Err(Errno::NOTCONN);
@@ -319,6 +320,10 @@ impl Replicate {
                 replies.mark_failed(replies.succeeded().difference(right));
             }
             replies.prefer(verdict.sources);
+            replies.is_overruled = verdict.replied == self.all()
+                && replies.unreachable().is_empty()
+                && !verdict.sources.is_empty()
+                && verdict.sources.intersection(replies.succeeded()).is_empty();
             Box::pin(self.post_op(held, transaction, verdict, replies)).await.map_err(|_| replies.error())?;
         }
         replies.created = transaction

@@ -125,7 +125,7 @@ impl Sharding {
         self.wake_deleter();
     }
 
-    /// Creates a marker, and runs `work` while it is locked. On a full volume `work` runs without one, since
+    /// Creates a marker, and runs `work` while it is locked. On a full volume the file is only remembered, since
     /// removing files is the remedy.
     async fn with_marker(
         &self,
@@ -135,13 +135,20 @@ impl Sharding {
     ) -> Result<(), Errno> {
         FileState::of(file).note_marker();
         let directory: Arc<Inode> = match self.directory(MARKER_DIRECTORY, true).await {
-            Err(Errno::NOSPC) => return work.await,
+            Err(Errno::NOSPC) => {
+                self.remember(file.gfid, geometry, None);
+                return work.await;
+            }
             found => found?.ok_or(Errno::IO)?,
         };
         let name: String = marker_name(file.gfid);
         let work = async {
             match self.check_directories(self.write_marker(&directory, &name, geometry).await) {
-                Ok(()) | Err(Errno::NOSPC) => work.await,
+                Ok(()) => work.await,
+                Err(Errno::NOSPC) => {
+                    self.remember(file.gfid, geometry, None);
+                    work.await
+                }
                 Err(Errno::NOENT | Errno::STALE | Errno::EXIST) => Err(Errno::AGAIN),
                 Err(errno) => Err(errno),
             }

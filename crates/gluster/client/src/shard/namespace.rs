@@ -231,7 +231,7 @@ impl Sharding {
         } else {
             Box::pin(self.remove_with_marker(inode, geometry, parent.gfid, removal)).await
         };
-        if self.volume.check_file_lock(&locked.lock).is_err() {
+        if !self.volume.has_excluded_others(&locked.lock, inode) {
             self.mark_after_lost_lock(inode, Geometry::new(geometry.block_size, FILE_SIZE_MAX)).await;
         }
         file.unlock(locked, done).await.map(drop)

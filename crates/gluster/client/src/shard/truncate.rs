@@ -36,7 +36,7 @@ impl ShardedFile<'_> {
             let done: Result<(), Errno> = self.resize(caller, &mut locked, size).await;
             if size < old.size
                 && !old.shards().is_empty()
-                && self.volume.check_file_lock(&locked.lock).is_err()
+                && !self.volume.has_excluded_others(&locked.lock, self.inode)
             {
                 // Another client may have compared the marker with the old size, and removed it.
                 Box::pin(self.sharding.mark_after_lost_lock(self.inode, old)).await;

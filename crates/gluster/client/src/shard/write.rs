@@ -204,7 +204,8 @@ impl ShardedFile<'_> {
     ) -> Result<Iatt, Errno> {
         loop {
             let is_intact: Result<bool, Errno> = self.extend(caller, &mut locked, range, contents).await;
-            if range.end > self.hint.block_size && self.volume.check_file_lock(&locked.lock).is_err() {
+            if range.end > self.hint.block_size && !self.volume.has_excluded_others(&locked.lock, self.inode)
+            {
                 self.sharding
                     .mark_after_lost_lock(self.inode, Geometry::new(self.hint.block_size, range.end))
                     .await;

@@ -208,6 +208,11 @@ impl Volume {
         if self.subvolumes[lock.at].still_holds(&lock.held) { Ok(()) } else { Err(Errno::NOTCONN) }
     }
 
+    /// Whether the lock has kept other clients out so far. It stays behind when a rebalance moves the file.
+    pub(crate) fn has_excluded_others(&self, lock: &FileLock<'_>, inode: &Inode) -> bool {
+        self.check_file_lock(lock).is_ok() && inode.subvolume() == lock.at
+    }
+
     pub(crate) async fn unlock_file(&self, lock: FileLock<'_>) {
         self.subvolumes[lock.at].unlock_before_close(lock.held).await;
     }

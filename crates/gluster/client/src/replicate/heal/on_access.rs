@@ -107,14 +107,19 @@ impl Replicate {
         tracing::error!(%gfid, replica = %self.name, "{path:?} is in {what}: see `gluster volume heal VOLNAME split-brain`");
     }
 
-    /// Gives new bricks the inode and, if the quorum needs them, its metadata. They would grant the change's lock
-    /// without either, and then outvote the others with ESTALE or ENODATA. Refuses a split-brain.
-    pub async fn prepare_metadata_change(&self, inode: &Inode) -> Result<(), Errno> {
-        // The change itself reports any error.
-        let readable = match inode.readable(self.index).filter(|known| self.is_of_current_epoch(known)) {
+    /// Looks the inode up if the bricks have changed since its last lookup, which gives it to new ones. They grant a
+    /// lock on it even if they lack it, and would then outvote the others with ESTALE.
+    pub async fn introduce(&self, inode: &Inode) -> Option<Readable> {
+        match inode.readable(self.index).filter(|known| self.is_of_current_epoch(known)) {
+            // The change that follows reports any error.
             None => Box::pin(self.readable(inode)).await.ok(),
             known => known,
-        };
+        }
+    }
+
+    /// Gives new bricks the inode and, if the quorum needs them, its metadata. Refuses a split-brain.
+    pub async fn prepare_metadata_change(&self, inode: &Inode) -> Result<(), Errno> {
+        let readable = self.introduce(inode).await;
         if readable.is_some_and(|it| !it.is_split_brain() && !self.has_quorum(it.metadata))
             && self.is_connected()
         {
