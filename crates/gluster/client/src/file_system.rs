@@ -337,6 +337,13 @@ impl FileSystem {
         for handle in self.volume.open_files() {
             self.release_eager_lock(&handle).await;
         }
+        // Their timers would otherwise act on this graph's bricks after the switch.
+        for inode in self.volume.possibly_unsettled() {
+            if let Some(sharding) = &self.sharding {
+                Box::pin(sharding.quiesce(&inode)).await;
+            }
+            self.volume.release_eager_lock_of(&inode).await;
+        }
         self.volume.spread_open_files().await;
         self.volume.release_eager_locks().await;
     }

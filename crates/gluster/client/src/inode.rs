@@ -190,10 +190,18 @@ const PRUNE_INTERVAL: usize = 4096;
 impl InodeTable {
     /// The open files of all inodes in the table.
     pub fn handles(&self) -> Vec<Arc<Handle>> {
-        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let inodes: Vec<_> = all.values().filter_map(Weak::upgrade).collect();
-        drop(all);
-        inodes.iter().flat_map(|inode| inode.handles()).collect()
+        self.all().iter().flat_map(|inode| inode.handles()).collect()
+    }
+
+    /// The inodes that may have an open transaction, or a delayed update of their shards' totals.
+    pub fn possibly_unsettled(&self) -> Vec<Arc<Inode>> {
+        let mut inodes = self.all();
+        inodes.retain(|inode| inode.shard.get().is_some() || !inode.ctx().eager_locks.is_empty());
+        inodes
+    }
+
+    fn all(&self) -> Vec<Arc<Inode>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).values().filter_map(Weak::upgrade).collect()
     }
 
     /// The inode with this gfid, if it is still in use.

@@ -11,7 +11,9 @@ fn a_seed_always_gives_the_same_trace() {
 
 #[test]
 fn regression_seeds_pass() {
-    for seed in [31_000_269, 31_000_857, 31_001_864, 31_003_019, 31_005_530, 31_005_593] {
+    for seed in
+        [31_000_269, 31_000_857, 31_001_864, 31_003_019, 31_005_530, 31_005_593, 31_008_874, 31_009_565]
+    {
         assert_eq!(sim::gluster::run(seed, false).fault, None, "seed {seed}");
     }
 }

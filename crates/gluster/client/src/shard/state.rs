@@ -51,7 +51,8 @@ struct Fields {
     storage: Storage,
     opened_at: LogicalTime,
     delayed: Delayed,
-    has_timer: bool,
+    timer: Option<u64>,
+    timers_started: u64,
     unsynced: Unsynced,
     /// The shards written since the last close, on which this client may hold an eager lock.
     written: BTreeSet<u64>,
@@ -172,14 +173,24 @@ impl FileState {
         delayed.mtime.take_if(|mtime| Some(*mtime) == stored.mtime);
     }
 
-    /// Whether the caller has to start the timer that stores the delayed changes.
-    pub(super) fn needs_timer(&self) -> bool {
-        let fields: &mut Fields = &mut locked(&self.fields);
-        fields.delayed != Delayed::default() && !std::mem::replace(&mut fields.has_timer, true)
+    /// Returns the number of a timer that the caller has to start, to store the delayed changes.
+    pub(super) fn request_timer(&self) -> Option<u64> {
+        let fields = &mut *locked(&self.fields);
+        if fields.delayed == Delayed::default() || fields.timer.is_some() {
+            return None;
+        }
+        fields.timers_started += 1;
+        fields.timer = Some(fields.timers_started);
+        fields.timer
     }
 
-    pub(super) fn note_timer_expired(&self) {
-        locked(&self.fields).has_timer = false;
+    /// Returns false if the timer has been cancelled.
+    pub(super) fn note_timer_expired(&self, timer: u64) -> bool {
+        locked(&self.fields).timer.take_if(|running| *running == timer).is_some()
+    }
+
+    pub(super) fn cancel_timer(&self) {
+        locked(&self.fields).timer = None;
     }
 
     /// Takes what has to be flushed. If that fails, call [`Self::note_sync_failed`].

@@ -29,10 +29,17 @@ impl Sharding {
         join(file.release_shards(), file.store_delayed()).await;
     }
 
-    async fn store_later(self: Arc<Self>, inode: Arc<Inode>, hint: Geometry) {
+    /// Settles a file before a graph switch. The next graph shares the file's state, which this one's timer must not store.
+    pub async fn quiesce(self: &Arc<Self>, inode: &Arc<Inode>) {
+        self.settle(inode).await;
+        inode.shard.get().inspect(|state| state.cancel_timer());
+    }
+
+    async fn store_later(self: Arc<Self>, inode: Arc<Inode>, hint: Geometry, timer: u64) {
         let _ = self.volume.transport().sleep(UPDATE_DELAY).await;
-        FileState::of(&inode).note_timer_expired();
-        self.file_with((&inode, None), hint).store_delayed().await;
+        if FileState::of(&inode).note_timer_expired(timer) {
+            self.file_with((&inode, None), hint).store_delayed().await;
+        }
     }
 }
 
@@ -55,9 +62,9 @@ impl ShardedFile<'_> {
     }
 
     pub(super) fn start_timer(&self) {
-        if self.state.needs_timer() {
+        if let Some(timer) = self.state.request_timer() {
             let (sharding, inode, hint) = (Arc::clone(self.sharding), Arc::clone(self.inode), self.hint);
-            self.sharding.spawner.spawn(move || sharding.store_later(inode, hint));
+            self.sharding.spawner.spawn(move || sharding.store_later(inode, hint, timer));
         }
     }
 

@@ -104,6 +104,11 @@ impl Volume {
         }
     }
 
+    /// The inodes on which a timer may still have work to do.
+    pub(crate) fn possibly_unsettled(&self) -> Vec<Arc<Inode>> {
+        self.inodes.possibly_unsettled()
+    }
+
     /// Releases the eager locks that outlast open files, before the process exits.
     pub async fn release_eager_locks(&self) {
         for set in self.disperse_sets() {
