@@ -42,7 +42,11 @@ impl World {
     /// Whether a stripe of `blocks` may be torn: too few of its fragments matched when a client examined it, and a
     /// write to it was interrupted, or a power cut came before it, or the growth of the file to it, was synced.
     pub fn may_be_torn(&self, file: Id, blocks: Range<u32>) -> bool {
-        let is_uncertain = |key: Key| self.history.has_interrupted_write(key) || self.history.is_exposed(key);
+        let is_uncertain = |key: Key| {
+            // A full disk can refuse one fragment of a write whose others are stored.
+            let was_cut_short = self.had_full_disk && self.history.has_failed_write(key);
+            self.history.has_interrupted_write(key) || was_cut_short || self.history.is_exposed(key)
+        };
         let may_be_lost = |at: u32| {
             self.may_have_lost_growth(file, at) || self.unconfirmed.contains(&Key::Covers(file, at))
         };

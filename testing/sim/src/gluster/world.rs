@@ -372,7 +372,8 @@ impl World {
         let mut hasher = DefaultHasher::new();
         (self.trace_hash, self.now, connection, message.arguments.len(), changes.end).hash(&mut hasher);
         (self.trace_hash, self.calls) = (hasher.finish(), self.calls + 1);
-        if let Some(procedure) = message.procedure.filter(|_| self.had_fault && self.shape.is_dispersed()) {
+        let may_be_torn = (self.had_fault || self.had_full_disk) && self.shape.is_dispersed();
+        if let Some(procedure) = message.procedure.filter(|_| may_be_torn) {
             let request = Request::read(procedure, &mut Reader::new(&message.arguments)).expect("as written");
             self.note_unconfirmed_stripes(client, brick, &request);
         }

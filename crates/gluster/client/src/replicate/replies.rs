@@ -83,6 +83,12 @@ impl Replies {
         self.errors().reduce(Errno::higher).unwrap_or(Errno::NOTCONN)
     }
 
+    /// The error with which all of `members` have failed, provided that every brick has replied.
+    pub(super) fn refusal_of(&self, members: BrickSet) -> Option<Errno> {
+        let is_shared = |errno: &Errno| members.difference(self.failed_with(*errno)).is_empty();
+        self.errors().find(is_shared).filter(|_| !members.is_empty() && self.unreachable().is_empty())
+    }
+
     /// The error, if every brick failed with the same one, which proves that none applied the change. Never
     /// ENOTCONN: a disconnected brick may have applied it.
     pub(super) fn common_error(&self) -> Option<Errno> {

@@ -320,11 +320,11 @@ impl Replicate {
                 replies.mark_failed(replies.succeeded().difference(right));
             }
             replies.prefer(verdict.sources);
-            replies.is_overruled = verdict.replied == self.all()
-                && replies.unreachable().is_empty()
-                && !verdict.sources.is_empty()
-                && verdict.sources.intersection(replies.succeeded()).is_empty();
-            Box::pin(self.post_op(held, transaction, verdict, replies)).await.map_err(|_| replies.error())?;
+            replies.is_overruled =
+                verdict.replied == self.all() && replies.refusal_of(verdict.sources).is_some();
+            // A new brick's ESTALE or EIO must not hide why the good copies have refused.
+            let error = |_| replies.refusal_of(verdict.sources).unwrap_or_else(|| replies.error());
+            Box::pin(self.post_op(held, transaction, verdict, replies)).await.map_err(error)?;
         }
         replies.created = transaction
             .creates

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{Linked, MkDir, Reply, Request};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
+use gluster_format::{Gfid, shard};
 
 use super::entry_ops::gfid_xdata;
-use super::subvolume_inode::optional;
+use super::subvolume_inode::{internal_xdata, optional};
 use super::{ATIME, CTIME, MTIME, PARENT_TIMES, Volume, as_directory};
 use crate::Errno;
 use crate::brick_set::BrickSet;
@@ -158,8 +158,12 @@ impl Volume {
         (parent, name): (Gfid, &[u8]),
         (mode, umask): (u32, u32),
         gfid: Gfid,
-        xdata: Dict<'static>,
+        mut xdata: Dict<'static>,
     ) -> Result<Iatt, Errno> {
+        if shard::is_internal_directory(gfid) {
+            // Removing a sharded file needs these, so they may use the space that `storage.reserve` keeps free.
+            xdata.pairs.extend(internal_xdata().pairs);
+        }
         let change =
             Transaction { creates: Some((gfid, DIRECTORY)), ..self.entry_transaction(at, parent, name) };
         let request = |_| {

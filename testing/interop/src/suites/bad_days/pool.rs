@@ -122,6 +122,10 @@ impl<'a> Pool<'a> {
         ))
     }
 
+    pub fn is_original(&self) -> bool {
+        matches!(self.trial.side, Side::Original)
+    }
+
     /// Waits until `gluster volume WORDS status` reports that all servers have completed their migration.
     pub fn await_migration(&self, words: &str) -> anyhow::Result<()> {
         // On a busy machine, GlusterFS's glusterd can miss the last report of its rebalance process.

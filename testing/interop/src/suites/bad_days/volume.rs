@@ -167,7 +167,11 @@ fn change_bricks(
             let remove = format!("remove-brick v {}", pool.bricks(first..first + shape.set_size));
             pool.volume(&format!("{remove} start"))?;
             pool.await_migration(&remove)?;
-            pool.volume(&format!("{remove} commit")).map(drop)
+            match pool.volume(&format!("{remove} commit")) {
+                // GlusterFS skips a file that is written to while it moves. Its bricks then stay.
+                Err(why) if pool.is_original() && why.to_string().contains("have been skipped") => Ok(()),
+                committed => committed.map(drop),
+            }
         }
         Change::Replace => {
             pool.volume(&format!("replace-brick v {old} {} commit force", pool.bricks([count])))?;
