@@ -221,6 +221,8 @@ class Sqlite(Program):
 
     def prepare(self):
         self.database = sqlite3.connect(f"{self.directory}/db", isolation_level=None)
+        # Otherwise SQLite does not sync the removal of its journal, and a power cut can undo the last commit.
+        self.database.execute("pragma synchronous = extra")
         self.database.execute("create table rows (number integer primary key, content blob)")
 
     def step(self, session, number):
