@@ -17,7 +17,7 @@ use crate::brick_set::BrickSet;
 use crate::handle::{Fds, Handle, O_TRUNC};
 use crate::inode::{DIRECTORY, FILE, Inode, SYMBOLIC_LINK, kind};
 use crate::layout::{LAYOUT, LINK, Layout};
-use crate::replicate::{Lock, Replies, Transaction, TransactionType};
+use crate::replicate::{Loc, Lock, Replies, Transaction, TransactionType};
 
 /// The xdata key that carries the gfid for a new inode.
 const GFID_REQUEST_KEY: &str = "gfid-req";
@@ -61,6 +61,23 @@ impl Volume {
             targets: vec![(parent, name)],
             creates: None,
         }
+    }
+
+    /// Like [`Self::entry_transaction`], for a name that is to lead to the inode `creates`, with its file type. Heals
+    /// the name first if the directory's good copies are no quorum: new replicas would accept a name that exists.
+    pub(super) async fn creating_transaction<'a>(
+        &'a self,
+        at: usize,
+        (parent, name): (Gfid, &'a [u8]),
+        creates: (Gfid, u32),
+    ) -> Transaction<'a> {
+        let replicate = &self.subvolumes[at];
+        let readable = self.inodes.find(&parent).and_then(|parent| parent.readable(at));
+        if readable.is_some_and(|readable| !replicate.has_quorum(readable.data)) {
+            // Usually the name does not exist.
+            let _ = Box::pin(replicate.lookup(&Caller::default(), Loc::Name(parent, name))).await;
+        }
+        Transaction { creates: Some(creates), ..self.entry_transaction(at, parent, name) }
     }
 
     /// Creates and opens a regular file. Without `O_EXCL`, opens an existing one. `mode` is the mode and the
@@ -223,8 +240,7 @@ impl Volume {
             let gfid = self.transport.new_gfid();
             let mut xdata = if is_checked { Self::create_xdata(&layout, at, gfid) } else { gfid_xdata(gfid) };
             xdata.pairs.extend_from_slice(&extra.pairs);
-            let change =
-                Transaction { creates: Some((gfid, kind)), ..self.entry_transaction(at, parent.gfid, name) };
+            let change = self.creating_transaction(at, (parent.gfid, name), (gfid, kind)).await;
             let create = self.subvolumes[at].transact(caller, change, |_| request(name, &xdata));
             match self.create_at((parent.gfid, name), &layout, gfid, (hashed, at), is_checked, create).await {
                 Ok(replies) => return Ok((at, replies)),
@@ -258,8 +274,7 @@ impl Volume {
             let (name, xdata) = (name.into(), xdata.clone());
             Request::MkNod(MkNod { parent, mode: LINK_MODE, name, xdata, ..MkNod::default() })
         };
-        let change =
-            Transaction { creates: Some((gfid, FILE)), ..self.entry_transaction(hashed, parent, name) };
+        let change = self.creating_transaction(hashed, (parent, name), (gfid, FILE)).await;
         match self.subvolumes[hashed].transact(&caller, change, request).await {
             Err(Errno::EXIST) if self.inode_on(hashed, gfid).has_name(parent, name).await? => Ok(()),
             made => made.map(drop),

@@ -16,7 +16,7 @@ use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::inode::{DIRECTORY, Inode};
 use crate::layout::{Layout, MDS};
-use crate::replicate::{Loc, Transaction};
+use crate::replicate::Loc;
 
 impl Volume {
     /// Creates a directory on all subvolumes and writes its layout. `mode` is the mode and the umask.
@@ -164,8 +164,7 @@ impl Volume {
             // Removing a sharded file needs these, so they may use the space that `storage.reserve` keeps free.
             xdata.pairs.extend(internal_xdata().pairs);
         }
-        let change =
-            Transaction { creates: Some((gfid, DIRECTORY)), ..self.entry_transaction(at, parent, name) };
+        let change = self.creating_transaction(at, (parent, name), (gfid, DIRECTORY)).await;
         let request = |_| {
             let (name, xdata) = (name.into(), xdata.clone());
             Request::MkDir(MkDir { parent, mode, umask, name, xdata })

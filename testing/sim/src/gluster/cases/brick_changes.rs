@@ -40,6 +40,16 @@ fn names_change_before_self_heal_has_reached_them() {
 }
 
 #[test]
+fn new_replicas_do_not_accept_a_name_that_exists() {
+    for create in ["Mkdir d", "Write a w1", "Link d/b a"] {
+        let script = format!(
+            "c0 Mkdir d; c0 Write d/b w0 s; c0 Write a w0 s; change; c1 {create}; c0 Read a + Read d/b !"
+        );
+        check(&changing(Three, AddReplicas(1)), &script);
+    }
+}
+
+#[test]
 fn a_closed_file_is_truncated_before_self_heal_has_reached_it() {
     check(&changing(TwoAuto, Replace(1)), "c0 Write a w0; change; c0 Truncate #1 !");
 }
