@@ -197,11 +197,15 @@ fn sharded_bytes(file: &Object) -> Result<u64> {
     let Some(blocks) = file.xattr(shard::FILE_SIZE)?.and_then(|value| shard::allocated_blocks(&value)) else {
         return Ok(0);
     };
-    let data_bricks = match file.xattr(FRAGMENT_CONFIG)?.as_deref() {
+    Ok(blocks.saturating_mul(attributes::BLOCK_BYTES) / u64::from(data_bricks(file)?))
+}
+
+/// The number of bricks among which a file's data is divided: 1, unless it is dispersed.
+pub fn data_bricks(file: &Object) -> Result<u8> {
+    Ok(match file.xattr(FRAGMENT_CONFIG)?.as_deref() {
         Some(&[_, _, _, bricks, redundancy, _, _, _]) => bricks.saturating_sub(redundancy).max(1),
         _ => 1,
-    };
-    Ok(blocks.saturating_mul(attributes::BLOCK_BYTES) / u64::from(data_bricks))
+    })
 }
 
 pub fn is_directory(stat: &Stat) -> bool {

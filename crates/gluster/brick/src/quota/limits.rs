@@ -16,7 +16,7 @@ use rustix::fs::{OFlags, SeekFrom, Stat};
 use rustix::io::{Errno, Result};
 
 use super::QuotaPolicy;
-use super::ledger::{FRAGMENT_CONFIG, file_usage, is_directory};
+use super::ledger::{FRAGMENT_CONFIG, data_bricks, file_usage, is_directory};
 use crate::admission::INTERNAL_FOP;
 use crate::entry_ops::gfid_request;
 use crate::handle::DEPTH_MAX;
@@ -342,7 +342,11 @@ impl Brick {
         directories.retain(|directory| !unchanged.contains(directory));
         let object: Object = self.inode(&gfid)?;
         let stat: Stat = object.stat()?;
-        let bytes: i64 = file_usage(&object, &stat)?.unwrap_or_default().bytes;
+        // A limit applies to whole files, not to this brick's fragments.
+        let bytes = file_usage(&object, &stat)?
+            .unwrap_or_default()
+            .bytes
+            .saturating_mul(data_bricks(&object)?.into());
         let moved = is_directory(&stat).then_some(gfid);
         Ok(Demand { directories, bytes, adds_object: true, moved, ..Demand::default() })
     }
