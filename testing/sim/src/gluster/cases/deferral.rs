@@ -3,10 +3,11 @@
 use super::Replication::{Arbiter, Single, Three, TwoAuto};
 use super::{Shape, check, volume};
 
-/// Runs a script that builds a tree and removes most of it, during which `fault` occurs and another mount looks.
+/// Runs a script that builds a tree and removes most of it, during which `fault` occurs and another mount looks. It may
+/// look before the tree exists, and the simulation accepts ENOENT only once a name has been removed.
 fn check_tree(fault: &str) {
     let script = format!(
-        "c0 List
+        "c0 Write b; c0 Unlink b; c0 List
          within 24: {fault}
          c0 Mkdir d + Mkdir d/e + Write d/e/a + Write d/e/b + Chmod d + Write d/c w0 w1 + \
             Unlink d/e/a + Unlink d/e/b + Rmdir d/e + Unlink d/c + Write d/c &
