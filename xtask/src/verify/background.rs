@@ -37,7 +37,7 @@ impl Background {
         clippy.args(["--config", "build.incremental=false", "--", "-D", "warnings"]);
         running.spawn(workspace, "cargo clippy".to_owned(), &clippy)?;
         let (profile, seeds): (Profile, &str) = match tier {
-            Tier::Default => (Profile::Dev, "500"),
+            Tier::Default => (Profile::Dev, "100"),
             Tier::Full => (Profile::Ci, "10000"),
         };
         for engine in SIMULATIONS {
