@@ -71,6 +71,8 @@ pub struct InFlightCall {
     moment: LogicalTime,
     is_change: bool,
     is_flushed_on_reuse: bool,
+    /// The call may remove the last name of an inode that is not among `inodes`.
+    removes_unknown_inode: bool,
     inodes: Vec<Gfid>,
     /// The directory entries that this call to a brick changes, each as parent gfid and name.
     names: Vec<(Gfid, Vec<u8>)>,
@@ -171,7 +173,8 @@ impl Session {
                 self.locks.try_grant_locally(caller, request).then(|| replies::success(()))
             }
             (Effect::Reads, Request::Open(open))
-                if open.flags & O_ACCMODE == 0 || self.cache.is_delegated(&gfid) =>
+                if (open.flags & O_ACCMODE == 0 || self.cache.is_delegated(&gfid))
+                    && !self.cache.is_removing_unknown_inode() =>
             {
                 self.cache.facts_for(caller, &gfid)?;
                 self.opened += 1;
@@ -229,11 +232,14 @@ impl Session {
         let footprint = request.and_then(Request::footprint);
         let changed = footprint.filter(|footprint| footprint.effect == Effect::Changes);
         let names = changed.iter().flat_map(|footprint| footprint.names());
+        let is_unknown = |(directory, name)| self.cache.steady_name(&directory, name).is_none();
         let mut sent = InFlightCall {
             time: now,
             moment: LogicalTime::now(),
             is_change: changed.is_some(),
             is_flushed_on_reuse: matches!(request, Some(Request::RmDir(it)) if it.xdata.contains(FLUSH_ON_REUSE_KEY)),
+            removes_unknown_inode: matches!(request, Some(Request::Unlink(_) | Request::Rename(_)))
+                && changed.iter().flat_map(|footprint| footprint.names()).any(is_unknown),
             inodes: footprint.iter().flat_map(|footprint| footprint.inodes()).collect(),
             names: names.map(|(directory, name)| (directory, name.to_vec())).collect(),
             lock,

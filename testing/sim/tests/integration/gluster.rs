@@ -13,7 +13,7 @@ fn a_seed_always_gives_the_same_trace() {
 fn regression_seeds_pass() {
     for seed in [
         31_000_269, 31_000_857, 31_001_864, 31_003_019, 31_005_530, 31_005_593, 31_008_874, 31_009_565,
-        32_001_515, 32_002_503, 32_005_209, 32_006_921,
+        32_001_515, 32_002_503, 32_005_209, 32_006_921, 32_024_482,
     ] {
         assert_eq!(sim::gluster::run(seed, false).fault, None, "seed {seed}");
     }

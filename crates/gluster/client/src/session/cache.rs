@@ -86,6 +86,8 @@ pub(super) struct Cache {
     pub bytes_max: usize,
     activity: ActivityTable,
     name_changes: NameChanges,
+    /// The number of calls in flight that remove a name whose inode is not known here.
+    unknown_removals: usize,
     /// The number of lookups that have missed since the last pause, and the time of the latest.
     walk: (u32, Duration),
     /// Leases that the brick has recalled and that are not returned yet.
@@ -103,6 +105,7 @@ impl Default for Cache {
             bytes_max: 16 << 20,
             activity: ActivityTable::default(),
             name_changes: NameChanges::default(),
+            unknown_removals: 0,
             walk: (0, Duration::ZERO),
             recalled: BTreeSet::new(),
             dropped: BTreeMap::new(),
@@ -149,6 +152,11 @@ impl Cache {
     /// Like [`Self::name`], but also while other names are being changed, and without regard to permissions.
     pub fn steady_name(&self, directory: &Gfid, name: &[u8]) -> Option<Option<Gfid>> {
         self.names(directory)?.get(name).filter(|_| !self.name_changes.contains(directory, name))
+    }
+
+    /// Whether any cached inode may be gone before the next call reaches the brick.
+    pub const fn is_removing_unknown_inode(&self) -> bool {
+        self.unknown_removals > 0
     }
 
     pub fn is_leased(&self, gfid: &Gfid) -> bool {
@@ -251,6 +259,7 @@ impl Cache {
             |(directory, name): &(Gfid, Vec<u8>)| self.leases.peek(directory)?.names.as_ref()?.get(name)?;
         sent.inodes.extend(sent.names.iter().filter_map(named));
         sent.names.iter().for_each(|name| self.name_changes.begin(name));
+        self.unknown_removals += usize::from(sent.removes_unknown_inode);
         for gfid in sent.inodes.iter().filter(|_| sent.is_change) {
             self.activity[gfid].changing += 1;
         }
@@ -267,6 +276,7 @@ impl Cache {
         for gfid in sent.inodes.iter().filter(|_| sent.is_change) {
             self.activity[gfid].changing -= 1;
         }
+        self.unknown_removals -= usize::from(sent.removes_unknown_inode);
         changed().for_each(|gfid| self.edit(gfid, |lease| lease.facts = None));
         // The brick reads a page's inodes by name. If the directory changed meanwhile, the facts may be
         // another inode's.

@@ -2,7 +2,7 @@
 //! one does not.
 
 use gluster_format::ROOT;
-use gluster_format::fop::{EntryLk, EntryLockCommand, SetAttr, Stat};
+use gluster_format::fop::{EntryLk, EntryLockCommand, Open, SetAttr, Stat, Unlink};
 use gluster_format::lease::{Facts, Grant, KERNEL_CACHE_MAX};
 
 use super::*;
@@ -80,6 +80,19 @@ fn changes_that_overlap_leave_no_attributes() {
         session.receive_grant(sent);
     }
     assert!(!session.replies_locally(&stat()));
+}
+
+#[test]
+fn an_open_goes_to_the_brick_while_an_unknown_inode_is_being_removed() {
+    let mut session = leased();
+    let open = Request::Open(Open { gfid: ROOT, ..Open::default() });
+    let unlink = Unlink { parent: [7; 16], name: b"a"[..].into(), ..Unlink::default() };
+    let sent = session.send_request(&Request::Unlink(unlink));
+    assert!(!session.replies_locally(&open));
+    session.receive_grant(sent);
+    let sent = session.send_request(&stat());
+    session.receive_grant(sent);
+    assert!(session.replies_locally(&open));
 }
 
 #[test]
