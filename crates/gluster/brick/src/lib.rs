@@ -75,6 +75,7 @@ use index::Index;
 use leases::Leases;
 use locked_io::LockedIo;
 use mandatory::MandatoryLocking;
+use migration::HeldFiles;
 use object::Object;
 use policy::CurrentPolicy;
 use quota::Quota;
@@ -128,6 +129,7 @@ pub struct Brick {
     quota: Quota,
     mandatory: MandatoryLocking,
     locked_io: LockedIo,
+    held_files: HeldFiles,
     debugging: Debugging,
 }
 

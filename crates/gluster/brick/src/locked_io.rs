@@ -44,8 +44,10 @@ impl LockedIo {
 }
 
 impl Brick {
-    /// Retries the I/O that waits for locks, and returns the replies. The server must call this periodically.
+    /// Retries the I/O that waits for locks, and returns the replies. The server must call this at every
+    /// [`TICK`](crate::TICK).
     pub fn retry_locked_io(&self) -> Vec<PendingReply> {
+        self.age_held_files();
         let Waiting { mut calls, .. } = std::mem::take(&mut *self.locked_io.waiting());
         calls.retain(|call| !call.client.is_disconnected());
         self.resume_with(calls, |incoming| {

@@ -16,6 +16,7 @@ use crate::index::Index;
 use crate::locked_io::LockedIo;
 use crate::locks::Locks;
 use crate::mandatory::MandatoryLocking;
+use crate::migration::HeldFiles;
 use crate::object::Object;
 use crate::policy::{CurrentPolicy, Policy};
 use crate::quota::Quota;
@@ -129,6 +130,7 @@ impl Brick {
             quota: Quota::default(),
             mandatory: MandatoryLocking::default(),
             locked_io: LockedIo::default(),
+            held_files: HeldFiles::default(),
             debugging: Debugging::default(),
         };
         brick.set_policy(policy)?;
