@@ -1,5 +1,6 @@
 //! Pauses applications' requests, and moves the mount to the graph of a new volfile.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
@@ -48,14 +49,30 @@ impl Handler {
 
     /// Brings the mount to rest, so that bricks can be stopped or added without a request noticing.
     pub async fn pause(&self) -> Pause<'_> {
-        self.gate.close().await;
-        let drained = self.drain(self.connections.sleep(DRAIN_TIMEOUT)).await;
+        let drained = self.come_to_rest(DRAIN_TIMEOUT).await;
         if drained.is_none() {
             tracing::warn!("requests are still running after {DRAIN_TIMEOUT:?}; pausing only the new ones");
         }
-        self.volume().await.quiesce().await;
-        self.connections.flush_deferred().await;
         Pause { handler: self, _drained: drained }
+    }
+
+    /// Closes the gate, waits up to `timeout` for the running requests, and sends what the graph still owes the bricks.
+    /// That may need a lock of a frozen client, so requests continue if it takes long.
+    async fn come_to_rest(&self, timeout: Duration) -> Option<RwLockWriteGuard<'_, ()>> {
+        loop {
+            self.gate.close().await;
+            let drained = self.drain(self.connections.sleep(timeout)).await;
+            let mut quiesce = pin!(async {
+                self.volume().await.quiesce().await;
+                self.connections.flush_deferred().await;
+            });
+            if within(self.connections.sleep(DRAIN_TIMEOUT), &mut quiesce).await.is_some() {
+                return drained;
+            }
+            drop(drained);
+            self.gate.open();
+            quiesce.await;
+        }
     }
 
     /// Waits until no request uses the graph. One that waits for a frozen client may do so indefinitely, so the others
@@ -68,6 +85,7 @@ impl Handler {
             }
             self.gate.open();
             let _ = self.connections.sleep(SWITCH_BACKOFF).await;
+            self.come_to_rest(SWITCH_ATTEMPT).await;
         }
     }
 
