@@ -27,6 +27,15 @@ impl Caller {
         Self { thread: request.pid, uid: request.uid, gid: request.gid }
     }
 
+    pub const fn thread(&self) -> u32 {
+        self.thread
+    }
+
+    /// Whether the thread is outside the daemon's PID namespace.
+    pub const fn is_hidden(&self) -> bool {
+        self.thread == 0
+    }
+
     /// Whether the thread has a capability in the daemon's user namespace. If the thread cannot be examined, only root
     /// is taken to have it.
     pub fn has(&self, capability: CapabilitySet) -> bool {
@@ -60,8 +69,12 @@ impl Caller {
     /// Whether the thread, which must be waiting for a reply, is submitting I/O through AIO or io_uring, or is one of
     /// io_uring's own.
     pub fn is_in_asynchronous_io(&self) -> bool {
-        lines_of(self.thread, "comm").any(|name| name.starts_with("iou-"))
+        self.is_thread_of_io_uring()
             || matches!(self.system_call(), Some(libc::SYS_io_submit | libc::SYS_io_uring_enter))
+    }
+
+    pub fn is_thread_of_io_uring(&self) -> bool {
+        lines_of(self.thread, "comm").any(|name| name.starts_with("iou-"))
     }
 
     /// The kernel shows the number only once the thread is asleep.

@@ -1,7 +1,7 @@
 //! Recognises the truncation with which the kernel cleans up after a failed asynchronous write.
 //!
 //! The kernel truncates the file to the size that it has cached. On a shared mount that would remove what other nodes
-//! have appended. Nothing in the request tells it from ftruncate(2), or from io_uring's equivalent.
+//! have appended. Nothing in the request tells it from a real truncation, which io_uring runs in the same threads as writes.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -11,26 +11,29 @@ use std::time::{Duration, Instant};
 const DELAY_MAX: Duration = Duration::from_secs(5);
 const FAILURES_MAX: usize = 256;
 
-/// The inodes on which a write has failed, and when.
+/// An inode, and the thread that has written to it.
+type Writer = (u64, u32);
+
+/// The writes that have failed, and when.
 #[derive(Default)]
-pub struct FailedWrites(Mutex<VecDeque<(u64, Instant)>>);
+pub struct FailedWrites(Mutex<VecDeque<(Writer, Instant)>>);
 
 impl FailedWrites {
-    fn all(&self) -> MutexGuard<'_, VecDeque<(u64, Instant)>> {
+    fn all(&self) -> MutexGuard<'_, VecDeque<(Writer, Instant)>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub fn add(&self, ino: u64) {
+    pub fn add(&self, writer: Writer) {
         let mut all = self.all();
-        all.retain(|(other, _)| *other != ino);
+        all.retain(|(other, _)| *other != writer);
         all.truncate(FAILURES_MAX - 1);
-        all.push_front((ino, Instant::now()));
+        all.push_front((writer, Instant::now()));
     }
 
-    /// Forgets the inode's failure, and returns whether it had a recent one.
-    pub fn take(&self, ino: u64) -> bool {
+    /// Forgets the writer's failure, and returns whether it had a recent one.
+    pub fn take(&self, writer: Writer) -> bool {
         let mut all = self.all();
-        let index = all.iter().position(|(other, _)| *other == ino);
+        let index = all.iter().position(|(other, _)| *other == writer);
         index.and_then(|index| all.remove(index)).is_some_and(|(_, at)| at.elapsed() < DELAY_MAX)
     }
 }
@@ -42,9 +45,9 @@ mod tests {
     #[test]
     fn the_failures_of_a_file_count_once_and_take_bounded_memory() {
         let failed = FailedWrites::default();
-        [7, 7].into_iter().for_each(|ino| failed.add(ino));
-        assert_eq!([8, 7, 7].map(|ino| failed.take(ino)), [false, true, false]);
-        (0..1000).for_each(|ino| failed.add(ino));
+        [7, 7].into_iter().for_each(|ino| failed.add((ino, 1)));
+        assert_eq!([(8, 1), (7, 2), (7, 1), (7, 1)].map(|it| failed.take(it)), [false, false, true, false]);
+        (0..1000).for_each(|ino| failed.add((ino, 1)));
         assert_eq!(failed.all().len(), FAILURES_MAX);
     }
 }

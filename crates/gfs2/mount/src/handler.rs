@@ -282,7 +282,7 @@ impl Handler {
             | Operation::Link { name, .. } => self.lookup(dir, name),
             Operation::Create(args, name) => {
                 let inode = self.fs.lookup(dir, name.as_bytes()).map_err(errno_of)?;
-                self.open_created(&inode, args.flags)
+                self.open_created(&inode, args.flags, Caller::of(request))
             }
             _ => Ok(Answer::Done),
         }
@@ -332,7 +332,7 @@ impl Handler {
             Operation::Rename { new_dir, flags, name, new_name } => {
                 self.rename((ino, name.as_bytes()), (self.ino(new_dir), new_name.as_bytes()), flags)
             }
-            Operation::Open(args) => self.open(ino, args.flags),
+            Operation::Open(args) => self.open(ino, args.flags, Caller::of(request)),
             Operation::Opendir(args) => self.open_directory(ino, args.flags),
             Operation::Release(release) => self.release(ino, release, request),
             Operation::Releasedir(_) => Ok(Answer::Done),

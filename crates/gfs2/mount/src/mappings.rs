@@ -9,7 +9,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use gfs2_fs::Attributes;
+use gfs2_fs::{Attributes, Flags};
 use rustc_hash::FxHashMap;
 
 /// All bytes of a file, as far as the kernel's `loff_t` reaches.
@@ -43,10 +43,12 @@ struct File {
     version: u64,
     /// The mode, owner and group that the kernel was last sent.
     permissions: Option<[u32; 3]>,
-    /// The size that the kernel was last sent.
+    /// The size that the kernel was last sent, or to which it has written since.
     size: Option<u64>,
-    /// No process had it mapped when it last became append-only.
-    is_sealed: bool,
+    /// Whether no process had it mapped when this node last made it append-only.
+    is_sealed: Option<bool>,
+    /// A process whose mappings the daemon cannot see has opened it.
+    has_hidden_opener: bool,
 }
 
 /// Cached holes of one file that are to be written back, to be passed to `Mappings::written_back` afterwards.
@@ -127,10 +129,13 @@ impl Mappings {
     }
 
     /// Records an open for reading and writing. Returns whether the kernel must drop the file's pages with it.
-    pub fn opened(&self, inode: &Attributes) -> bool {
+    pub fn opened(&self, inode: &Attributes, is_hidden: bool) -> bool {
         self.change(inode.ino, |file| {
             file.opens += 1;
             file.permissions.get_or_insert(permissions(inode));
+            file.size.get_or_insert(inode.size);
+            file.has_hidden_opener |= is_hidden;
+            file.is_sealed = file.is_sealed.filter(|_| inode.flags.contains(Flags::APPEND_ONLY));
             std::mem::take(&mut file.has_unlisted_holes)
         })
     }
@@ -140,6 +145,7 @@ impl Mappings {
         self.change(ino, |file| {
             file.opens = file.opens.saturating_sub(1);
             if !file.is_mappable() {
+                (file.size, file.is_sealed, file.has_hidden_opener) = (None, None, false);
                 file.has_unlisted_holes |= !std::mem::take(&mut file.holes).is_empty();
             }
         });
@@ -169,11 +175,20 @@ impl Mappings {
 
     /// Records whether a file that becomes append-only is without mappings, so that any later store is forbidden.
     pub fn set_sealed(&self, ino: u64, is_sealed: bool) {
-        self.change(ino, |file| file.is_sealed = is_sealed);
+        self.change(ino, |file| file.is_sealed = Some(is_sealed && !file.has_hidden_opener));
     }
 
-    pub fn is_sealed(&self, ino: u64) -> bool {
-        self.files().get(&ino).is_some_and(|file| file.is_sealed)
+    pub fn is_sealed(&self, ino: u64) -> Option<bool> {
+        self.files().get(&ino)?.is_sealed
+    }
+
+    /// Records that the kernel takes a file to have at least this size. Returns whether that is news.
+    pub fn raise_size(&self, ino: u64, size: u64) -> bool {
+        self.change(ino, |file| {
+            let is_news = file.size.is_none_or(|known| known < size);
+            file.size = file.size.max(Some(size));
+            is_news
+        })
     }
 
     /// An upper bound on the dirty bytes that have no blocks yet.
@@ -241,7 +256,7 @@ impl Mappings {
 #[cfg(test)]
 #[expect(clippy::single_range_in_vec_init, reason = "the lists are of ranges")]
 mod tests {
-    use gfs2_fs::{Flags, Timestamp};
+    use gfs2_fs::Timestamp;
 
     use super::*;
 
@@ -272,7 +287,7 @@ mod tests {
         let mappings = Mappings::new(false);
         mappings.add_holes(INO, [0..10]);
         assert!(mappings.possible_holes(INO).is_none());
-        assert!(mappings.opened(&inode()) && !mappings.opened(&inode()));
+        assert!(mappings.opened(&inode(), false) && !mappings.opened(&inode(), false));
         mappings.add_holes(INO, [20..30, 0..10, 40..50, 10..20]);
         assert_eq!(mappings.possible_holes(INO).unwrap().ranges, [0..30, 40..50]);
         mappings.released(INO);
@@ -287,7 +302,7 @@ mod tests {
     #[test]
     fn a_write_back_spares_busy_pages_and_later_reads() {
         let mappings = Mappings::new(false);
-        mappings.opened(&inode());
+        mappings.opened(&inode(), false);
         mappings.add_holes(INO, [0..30]);
         let first = mappings.all_listed_holes(INO, &(10..20)).remove(0);
         assert_eq!(first.ranges, [0..10, 20..30]);
@@ -300,9 +315,19 @@ mod tests {
     }
 
     #[test]
+    fn a_file_that_a_hidden_process_has_open_is_never_sealed() {
+        for is_hidden in [false, true] {
+            let mappings = Mappings::new(false);
+            mappings.opened(&inode(), is_hidden);
+            mappings.set_sealed(INO, true);
+            assert_eq!(mappings.is_sealed(INO), Some(!is_hidden));
+        }
+    }
+
+    #[test]
     fn many_holes_take_bounded_memory() {
         let mappings = Mappings::new(false);
-        mappings.opened(&inode());
+        mappings.opened(&inode(), false);
         mappings.add_holes(INO, (0..1000).map(|number| 2 * number..2 * number + 1));
         let ranges = mappings.listed_holes(INO).unwrap().ranges;
         assert!(ranges.len() <= RANGES_MAX);

@@ -2,6 +2,7 @@
 
 use std::ffi::OsStr;
 use std::io::{self, IoSlice};
+use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
 
 use rustix::io::Errno;
@@ -9,7 +10,7 @@ use zerocopy::IntoBytes;
 
 use crate::abi::{
     EXPIRE_ONLY, NotifyDeleteOut, NotifyInvalEntryOut, NotifyInvalInodeOut, NotifyPruneOut, NotifyStoreOut,
-    notify,
+    OutHeader, notify,
 };
 use crate::device::Transport;
 use crate::session::send;
@@ -43,13 +44,30 @@ impl<T: Transport> Notifier<T> {
         self.notify(notify::INVAL_INODE, [out.as_bytes(), &[], &[]])
     }
 
-    /// Raises the cached size of `node` to `size` by storing zero bytes of data at that offset.
+    /// Raises the cached size of `node` to `size`, and changes no data. This then waits for the lock on the last page.
+    ///
+    /// FUSE has no such notification, and ignores an empty store. But the kernel raises the size before it copies a
+    /// store's data, so this announces the last byte and passes an invalid address for it.
     ///
     /// # Errors
     /// From the transport.
     pub fn extend(&self, node: u64, size: u64) -> io::Result<()> {
-        let out = NotifyStoreOut { nodeid: node, offset: size, ..NotifyStoreOut::default() };
-        self.notify(notify::STORE, [out.as_bytes(), &[], &[]])
+        let Some(offset) = size.checked_sub(1) else { return Ok(()) };
+        let out = NotifyStoreOut { nodeid: node, offset, size: 1, ..NotifyStoreOut::default() };
+        let len = (size_of::<OutHeader>() + size_of::<NotifyStoreOut>() + 1) as u32;
+        let head = OutHeader { len, error: notify::STORE, unique: 0 };
+        let part =
+            |bytes: &[u8]| libc::iovec { iov_base: bytes.as_ptr().cast_mut().cast(), iov_len: bytes.len() };
+        let missing = libc::iovec { iov_base: std::ptr::null_mut(), iov_len: 1 };
+        let parts = [part(head.as_bytes()), part(out.as_bytes()), missing];
+        // SAFETY: writev(2) only reads, and reports an invalid address as an error.
+        let sent = unsafe { libc::writev(self.0.as_fd().as_raw_fd(), parts.as_ptr(), parts.len() as i32) };
+        let error = io::Error::last_os_error();
+        match Errno::from_io_error(&error) {
+            _ if sent >= 0 => Ok(()),
+            Some(Errno::FAULT | Errno::NOENT) => Ok(()),
+            _ => Err(error),
+        }
     }
 
     /// Whether the kernel has `node` in memory, in use or not. Its cached attributes are dropped.

@@ -196,7 +196,10 @@ fn stale_sizes(left: &mut Reusable) -> anyhow::Result<()> {
     std::thread::scope(|scope| {
         scope.spawn(|| on("a", "timeout 60 python3 /run/stale_size.py"));
         on("a", "timeout 60 sh -c 'until [ -e /run/opened ]; do sleep 0.1; done'");
-        on("b", "for name in failing remapped; do head -c 8192 /dev/zero | tr '\\0' b >>$name; done");
+        on(
+            "b",
+            "for name in failing remapped faulting grown; do head -c 8192 /dev/zero | tr '\\0' b >>$name; done",
+        );
         on(
             "b",
             "for size in 16M 1M 64K; do while fallocate -l $size $(mktemp -p .); do :; done; done; sync .",

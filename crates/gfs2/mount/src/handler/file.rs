@@ -27,17 +27,21 @@ fn access_mode(flags: u32) -> i32 {
 
 impl Handler {
     /// Handles OPEN. Enforces the immutable and append-only flags, which the kernel does not know about.
-    pub(super) fn open(&self, ino: u64, flags: u32) -> Outcome {
+    pub(super) fn open(&self, ino: u64, flags: u32, caller: Caller) -> Outcome {
         let inode = self.fs.attributes(ino).map_err(errno_of)?;
         let writes = access_mode(flags) != libc::O_RDONLY;
         let only_appends = flags as i32 & (libc::O_APPEND | libc::O_TRUNC) == libc::O_APPEND;
         if writes && (inode.flags.contains(Flags::IMMUTABLE) || is_protected(&inode) && !only_appends) {
             return Err(Errno::PERM);
         }
+        if writes && is_protected(&inode) && self.mappings.is_sealed(ino) == Some(false) {
+            // The earlier mappings may be gone by now.
+            self.prepare_append_only(ino)?;
+        }
         let drops_cache = access_mode(flags) != libc::O_WRONLY && self.expect_read(&inode, flags)
             // Stores to a mapping cannot be prevented, but a new reader is not to see them.
             || is_protected(&inode) && self.mappings.is_mappable(ino);
-        let mut opened = self.open_reply(&inode, flags)?;
+        let mut opened = self.open_reply(&inode, flags, caller)?;
         if drops_cache {
             opened.open_flags &= !FOPEN_KEEP_CACHE;
         }
@@ -49,7 +53,12 @@ impl Handler {
     }
 
     /// Chooses the file handle and caching mode for an open file. `flags` are those of open(2).
-    pub(super) fn open_reply(&self, inode: &Attributes, flags: u32) -> Result<OpenOut, Errno> {
+    pub(super) fn open_reply(
+        &self,
+        inode: &Attributes,
+        flags: u32,
+        caller: Caller,
+    ) -> Result<OpenOut, Errno> {
         let (ino, access) = (inode.ino, access_mode(flags));
         let is_direct = flags as i32 & libc::O_DIRECT != 0;
         let mark = if inode.flags.contains(Flags::APPEND_ONLY) { OPENED_APPEND_ONLY } else { 0 };
@@ -74,7 +83,7 @@ impl Handler {
                 OpenOut { open_flags, fh: mark, ..OpenOut::default() }
             }
         };
-        if access == libc::O_RDWR && self.mappings.opened(inode) {
+        if access == libc::O_RDWR && self.mappings.opened(inode, caller.is_hidden()) {
             opened.open_flags &= !FOPEN_KEEP_CACHE;
         }
         Ok(opened)
@@ -133,6 +142,9 @@ impl Handler {
                 }),
             };
             let extent = extent.map_err(errno_of)?;
+            if fills_shared_cache {
+                self.announce_size(ino)?;
+            }
             if fills_cache {
                 self.admit_pages(ino, read.offset, &extent, caller)?;
             }

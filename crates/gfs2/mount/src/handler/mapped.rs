@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use fuse::abi::{FATTR_MTIME, FATTR_SIZE, GETATTR_FH, WRITE_CACHE, WriteIn};
 use fuse::{Errno, Operation, Request};
-use gfs2_fs::{Attributes, Flags, ReadExtent};
+use gfs2_fs::{Attributes, Flags, ReadExtent, Statistics};
 
 use super::{Handler, errno_of, is_non_idempotent};
 use crate::caller::{Caller, is_mapped_by_any_process};
@@ -30,6 +30,13 @@ const DISCARD_TIMEOUT: Duration = Duration::from_millis(50);
 /// The space that is kept for the indirect blocks of mapped pages: these bytes, and this fraction of the pages.
 const INDIRECT_BYTES: u64 = 1 << 20;
 const INDIRECT_DIVISOR: u64 = 32;
+
+/// The space that other nodes might take before this one learns of it, with the default `statfs_quantum`.
+const OTHER_NODES_BYTES: u64 = 32 << 30;
+
+/// How long a READ waits for the kernel to take a new size. The notification then waits for the last page, which the
+/// READ may have locked.
+const EXTEND_TIMEOUT: Duration = Duration::from_millis(50);
 
 fn page_bytes() -> u64 {
     rustix::param::page_size() as u64
@@ -81,8 +88,8 @@ impl Handler {
 
     /// Prepares for `chattr +a`. A mapping that is just being removed may still have dirty pages.
     pub(super) fn prepare_append_only(&self, ino: u64) -> Result<(), Errno> {
-        let is_unmapped = self.mappings.is_mappable(ino)
-            && notify_within(WRITE_BACK_TIMEOUT, move || is_mapped_by_any_process(ino)) == Some(false);
+        let is_unmapped = !self.mappings.is_mappable(ino)
+            || notify_within(WRITE_BACK_TIMEOUT, move || is_mapped_by_any_process(ino)) == Some(false);
         if is_unmapped && !self.write_back_file(ino, PROTECTION_TIMEOUT) {
             return Err(Errno::BUSY);
         }
@@ -91,16 +98,40 @@ impl Handler {
     }
 
     /// Whether a writeback is from a mapping that the kernel's GFS2 would have refused: one that was made while the
-    /// file was append-only. Earlier mappings keep their stores.
+    /// file was append-only. Earlier mappings keep their stores, which the kernel may send with a later one's handle.
     pub(super) fn is_from_forbidden_mapping(&self, inode: &Attributes, write: &WriteIn) -> bool {
         inode.flags.contains(Flags::APPEND_ONLY)
-            && (write.fh & OPENED_APPEND_ONLY != 0 || self.mappings.is_sealed(inode.ino))
+            && self.mappings.is_sealed(inode.ino).unwrap_or(write.fh & OPENED_APPEND_ONLY != 0)
     }
 
     /// Removes the bytes of a refused write from the page cache, where readers would still find them.
     pub(super) fn discard_pages(&self, ino: u64, offset: u64, len: u32) {
         let (notifier, node) = (self.notifier.clone(), self.node_id(ino));
         notify_within(DISCARD_TIMEOUT, move || notifier.invalidate_inode(node, offset as i64, len.into()));
+    }
+
+    /// Tells the kernel, before it caches a page, that another node has grown a mappable file. It would otherwise
+    /// drop stores beyond the size that it knows.
+    pub(super) fn announce_size(&self, ino: u64) -> Result<(), Errno> {
+        if !self.mappings.is_mappable(ino) {
+            return Ok(());
+        }
+        let size = self.fs.attributes(ino).map_err(errno_of)?.size;
+        if self.mappings.raise_size(ino, size) {
+            let (notifier, node) = (self.notifier.clone(), self.node_id(ino));
+            notify_within(EXTEND_TIMEOUT, move || notifier.extend(node, size));
+        }
+        Ok(())
+    }
+
+    /// Lets stores to mapped pages have their blocks while other nodes have not yet taken them. Call it periodically.
+    pub fn write_back_if_space_is_short(&self) {
+        let is_short = |statistics: Statistics| {
+            statistics.free * u64::from(statistics.block_bytes) < self.room_needed(0)
+        };
+        if self.is_shared && self.mappings.hole_bytes() > 0 && self.fs.statfs().is_ok_and(is_short) {
+            self.write_back(self.mappings.all_listed_holes(0, &(0..0)));
+        }
     }
 
     /// Records the holes that a READ at `offset` puts into the page cache.
@@ -128,7 +159,7 @@ impl Handler {
             && is_short()
             && notify_within(WRITE_BACK_TIMEOUT, move || caller.maps_for_writing(ino)) == Some(true)
         {
-            if pages.end - pages.start > page_bytes() {
+            if pages.end - pages.start > page_bytes() && !self.has_ample_room(ino) {
                 // After a failed read-ahead, the kernel reads only the page that it needs.
                 return Err(Errno::NOSPC);
             }
@@ -159,9 +190,19 @@ impl Handler {
     }
 
     fn is_short_of_room(&self, ino: u64, bytes: u64) -> bool {
+        !self.fs.is_frozen() && self.fs.room_for(ino).is_ok_and(|room| room < self.room_needed(bytes))
+    }
+
+    fn room_needed(&self, bytes: u64) -> u64 {
         let needed = self.mappings.hole_bytes().saturating_add(bytes);
-        let needed = needed.saturating_add(needed / INDIRECT_DIVISOR + INDIRECT_BYTES);
-        !self.fs.is_frozen() && self.fs.room_for(ino).is_ok_and(|room| room < needed)
+        let margin = if self.is_shared { OTHER_NODES_BYTES } else { INDIRECT_BYTES };
+        needed.saturating_add(needed / INDIRECT_DIVISOR + margin)
+    }
+
+    /// Whether the whole file would take less than half of the room, so that read-ahead may allocate too.
+    fn has_ample_room(&self, ino: u64) -> bool {
+        let size = self.fs.attributes(ino).map_or(u64::MAX, |inode| inode.size);
+        self.fs.room_for(ino).is_ok_and(|room| size.saturating_add(INDIRECT_BYTES) < room / 2)
     }
 
     fn write_back_file(&self, ino: u64, timeout: Duration) -> bool {

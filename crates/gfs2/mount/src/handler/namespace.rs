@@ -8,6 +8,7 @@ use fuse::{Answer, Directory, Entry, Errno, Request};
 use gfs2_fs::{Attributes, Error, FileType, NewInode, RenameMode};
 
 use super::{Handler, Outcome, errno_of};
+use crate::caller::Caller;
 
 /// Number of directory entries fetched per batch: more than fit, with attributes, into a one-page READDIRPLUS
 /// reply.
@@ -71,14 +72,14 @@ impl Handler {
             made => made?,
         };
         self.mappings.created(inode.ino);
-        self.open_created(&inode, args.flags)
+        self.open_created(&inode, args.flags, Caller::of(request))
     }
 
-    pub(super) fn open_created(&self, inode: &Attributes, flags: u32) -> Outcome {
+    pub(super) fn open_created(&self, inode: &Attributes, flags: u32, caller: Caller) -> Outcome {
         self.fs.inc_lookup_count(inode.ino);
         // Opening may wait for other nodes, which makes the attributes uncacheable, so build the entry
         // afterwards.
-        let open = self.open_reply(inode, flags)?;
+        let open = self.open_reply(inode, flags, caller)?;
         Ok(Answer::Created(CreateOut { entry: self.entry(inode), open }))
     }
 

@@ -6,7 +6,8 @@
 use std::sync::Arc;
 
 use fuse::abi::{
-    FATTR_KILL_SUIDGID, FATTR_SIZE, FallocateIn, SetattrIn, WRITE_CACHE, WRITE_KILL_SUIDGID, WriteIn,
+    FATTR_FH, FATTR_KILL_SUIDGID, FATTR_SIZE, FallocateIn, SetattrIn, WRITE_CACHE, WRITE_KILL_SUIDGID,
+    WriteIn,
 };
 use fuse::{Answer, Call, Errno, Operation, Request};
 use gfs2_fs::{Attributes, Error, Flags, HandoverKey, HandoverStore, for_request};
@@ -83,7 +84,10 @@ impl Handler {
         let size = write.size;
         match written {
             Err(Errno::PERM) if is_writeback(write) => self.discard_pages(ino, write.offset, size),
-            Err(_) if !is_writeback(write) => self.failed_writes.add(ino),
+            Err(_) if !is_writeback(write) => self.failed_writes.add((ino, request.pid)),
+            Ok(_) if !is_writeback(write) => {
+                self.mappings.raise_size(ino, write.offset.saturating_add(size.into()));
+            }
             _ => {}
         }
         match written {
@@ -110,7 +114,9 @@ impl Handler {
     fn await_earlier_parts(&self, request: &Request<'_>, write: &WriteIn) -> Option<Turn<'_>> {
         let ino = self.ino(request.node);
         let may_have_overtaken = || {
-            self.fs.attributes_for_change(ino).is_ok_and(|inode| inode.size != write.offset)
+            // Another node's append can make the size equal to a later part's offset.
+            write.offset > 0
+                && (self.is_shared || self.fs.attributes(ino).is_ok_and(|inode| inode.size != write.offset))
                 && Caller::of(request).is_in_asynchronous_io()
         };
         let part = Part { ino, offset: write.offset, len: write.size };
@@ -188,6 +194,15 @@ impl Handler {
         self.sync_change(&inode)
     }
 
+    /// Whether a truncation is the kernel's, after a [failed asynchronous write](crate::failed_writes). That write may
+    /// have failed before it reached the daemon.
+    fn is_cleanup_of_write(&self, ino: u64, caller: Caller) -> bool {
+        match caller.is_thread_of_io_uring() {
+            true => self.failed_writes.take((ino, caller.thread())),
+            false => caller.is_in_asynchronous_io(),
+        }
+    }
+
     pub(super) fn set_attributes(
         &self,
         ino: u64,
@@ -195,7 +210,7 @@ impl Handler {
         caller: Caller,
     ) -> Result<Attributes, Error> {
         if args.valid & FATTR_SIZE != 0 {
-            if self.failed_writes.take(ino) && caller.is_in_asynchronous_io() {
+            if self.is_shared && args.valid & FATTR_FH != 0 && self.is_cleanup_of_write(ino, caller) {
                 return self.fs.attributes(ino);
             }
             let inode = self.fs.attributes(ino)?;

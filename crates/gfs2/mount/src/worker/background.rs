@@ -39,6 +39,7 @@ pub(super) fn run_periodic_tasks(handler: &Handler, request: &Mutex<MountRequest
     while let Err(std::sync::mpsc::RecvTimeoutError::Timeout) = is_ended.recv_timeout(TICK) {
         let MountRequest { commit, quota_quantum, statfs_quantum, exits_on_withdraw, .. } =
             *request.lock().unwrap_or_else(PoisonError::into_inner);
+        handler.write_back_if_space_is_short();
         let mut done: Result<(), Error> = handler.fs.tick(restart_if_due(&mut committed, commit));
         if done.is_ok() && restart_if_due(&mut quotas_synced, quota_quantum) {
             done = handler.fs.sync_quotas();

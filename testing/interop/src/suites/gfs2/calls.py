@@ -226,8 +226,11 @@ def protected_files():
         with mmap.mmap(early, 0) as pages:
             pages[:2] = b"ow"
             chattr("+" + flag, flag)
-            pages[2:4] = b"n\n"
-            pages.flush()
+            # The kernel writes all pages back through the file that was mapped last.
+            later = os.open(flag, os.O_RDWR | os.O_APPEND) if flag == "a" else early
+            with mmap.mmap(later, 0, prot=mmap.PROT_READ):
+                pages[2:4] = b"n\n"
+                pages.flush()
         refused(errno.EPERM, os.open, flag, os.O_WRONLY)
         refused(errno.EPERM, os.truncate, flag, 0)
         refused(errno.EPERM, fallocate, early, 3, 0, PAGE)
