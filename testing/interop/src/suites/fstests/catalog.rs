@@ -33,7 +33,12 @@ const ABSENT_FEATURES: &[&str] = &[
     "_require_scratch_encryption",
     "_require_scratch_verity",
     "_require_xfs_io_command exchangerange",
+    "_require_scratch_casefold",
+    "_require_scratch_dax_mountopt",
 ];
+
+/// Requirements that only a file system on a block device can meet.
+const BLOCK_DEVICE: &[&str] = &["_require_block_device", "_require_scratch_swapfile", "_require_freeze"];
 
 const STRESS: &[&str] = &["fsstress", "fsx", "FSX", "_require_fio", " stress", " enospc"];
 
@@ -43,6 +48,7 @@ pub struct Test {
     pub number: String,
     pub uses_kernel_state: bool,
     pub uses_device_mapper: bool,
+    pub needs_block_device: bool,
     pub is_stress: bool,
 }
 
@@ -56,6 +62,7 @@ impl Test {
             number: number.to_owned(),
             uses_kernel_state: runs && mentions(KERNEL_STATE),
             uses_device_mapper: runs && mentions(DEVICE_MAPPER),
+            needs_block_device: mentions(BLOCK_DEVICE) || mentions(DEVICE_MAPPER),
             is_stress: runs && mentions(STRESS),
         }
     }

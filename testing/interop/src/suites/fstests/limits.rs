@@ -20,6 +20,11 @@ const GFS2_LIMITS: &[Limit] = &[
         failed: &[],
         explanation: "FUSE does not pass on FIFREEZE",
     },
+    Limit {
+        declined: &["Require fcntl setdeleg support"],
+        failed: &[],
+        explanation: "FUSE grants no delegations of directories",
+    },
     Limit { declined: &[], failed: &["424"], explanation: "FUSE does not report attributes to statx(2)" },
 ];
 

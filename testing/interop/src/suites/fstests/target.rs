@@ -54,10 +54,12 @@ impl Target {
     }
 
     pub fn kernel(&self, implementation: Implementation, test: &Test) -> Kernel {
-        // On a volume, the suite declines a test before it uses device-mapper.
-        let needs_modules = self.product == Product::Gfs2
-            && (test.uses_device_mapper || implementation == Implementation::Original);
-        if needs_modules || test.uses_kernel_state { Kernel::Guest } else { Kernel::Host }
+        let needs_guest = match (self.product, implementation) {
+            (Product::Gfs2, Implementation::Original) => true,
+            (Product::Gfs2, Implementation::Lockstep) => test.uses_kernel_state || test.uses_device_mapper,
+            (Product::Gluster, _) => test.uses_kernel_state && !test.needs_block_device,
+        };
+        if needs_guest { Kernel::Guest } else { Kernel::Host }
     }
 
     /// Whether `--quick` selects the test.
