@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use fuse::abi::{FATTR_MTIME, FATTR_SIZE, GETATTR_FH, WRITE_CACHE, WriteIn};
 use fuse::{Errno, Operation, Request};
-use gfs2_fs::{Attributes, Flags, ReadExtent, Statistics};
+use gfs2_fs::{Attributes, Flags, ReadExtent, Seek, Statistics};
 
 use super::{Handler, errno_of, is_non_idempotent};
 use crate::caller::{Caller, is_mapped_by_any_process};
@@ -159,7 +159,7 @@ impl Handler {
             && is_short()
             && notify_within(WRITE_BACK_TIMEOUT, move || caller.maps_for_writing(ino)) == Some(true)
         {
-            if pages.end - pages.start > page_bytes() && !self.has_ample_room(ino) {
+            if pages.end - pages.start > page_bytes() && !self.may_allocate_ahead(ino, &pages) {
                 // After a failed read-ahead, the kernel reads only the page that it needs.
                 return Err(Errno::NOSPC);
             }
@@ -199,10 +199,13 @@ impl Handler {
         needed.saturating_add(needed / INDIRECT_DIVISOR + margin)
     }
 
-    /// Whether the whole file would take less than half of the room, so that read-ahead may allocate too.
-    fn has_ample_room(&self, ino: u64) -> bool {
+    /// Whether read-ahead may allocate these pages too. They must continue as much data, or else a sparse file would
+    /// lose its holes, and the whole file must take less than half of the room.
+    fn may_allocate_ahead(&self, ino: u64, pages: &Range<u64>) -> bool {
+        let Some(before) = pages.start.checked_sub(pages.end - pages.start) else { return false };
         let size = self.fs.attributes(ino).map_or(u64::MAX, |inode| inode.size);
-        self.fs.room_for(ino).is_ok_and(|room| size.saturating_add(INDIRECT_BYTES) < room / 2)
+        self.fs.seek(ino, before, Seek::Hole).is_ok_and(|hole| hole >= pages.start)
+            && self.fs.room_for(ino).is_ok_and(|room| size.saturating_add(INDIRECT_BYTES) < room / 2)
     }
 
     fn write_back_file(&self, ino: u64, timeout: Duration) -> bool {
