@@ -350,6 +350,7 @@ impl Handler {
                 self.allocate(ino, args, Caller::of(request)).map(|()| Answer::Done).map_err(errno_of)
             }
             Operation::Lseek(args) => self.seek(ino, args),
+            Operation::Bmap(args) => self.map_block(ino, args),
             Operation::Fsync(_) | Operation::Fsyncdir(_) | Operation::Syncfs => {
                 self.fs.sync().map(|()| Answer::Done).map_err(errno_of)
             }

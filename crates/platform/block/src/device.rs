@@ -39,6 +39,14 @@ pub trait Device: Send + Sync {
     /// On an I/O error.
     fn write_at(&self, from: &[u8], offset: u64) -> io::Result<()>;
 
+    /// Like `write_at`, but returns only when the disk has the data, if only in its own cache.
+    ///
+    /// # Errors
+    /// On an I/O error.
+    fn write_through(&self, from: &[u8], offset: u64) -> io::Result<()> {
+        self.write_at(from, offset)
+    }
+
     /// Makes all completed writes durable.
     ///
     /// # Errors
@@ -252,6 +260,31 @@ impl Device for FileDevice {
             return direct.write_all_at(&sectors, start);
         }
         self.file_for(from, offset).write_all_at(from, offset)
+    }
+
+    fn write_through(&self, from: &[u8], offset: u64) -> io::Result<()> {
+        let Some(direct) = self.direct.as_ref().filter(|_| self.shared_sector_bytes.is_none()) else {
+            return self.write_at(from, offset);
+        };
+        if is_aligned(from, offset, ALIGNMENT_BYTES) {
+            return direct.write_all_at(from, offset);
+        }
+        if offset.is_multiple_of(ALIGNMENT_BYTES as u64) && from.len().is_multiple_of(ALIGNMENT_BYTES) {
+            let mut aligned = Buffer::new(from.len());
+            aligned.copy_from_slice(from);
+            return direct.write_all_at(&aligned, offset);
+        }
+        // Another thread may be writing the rest of these pages to the cache.
+        self.file.write_all_at(from, offset)?;
+        let how = libc::SYNC_FILE_RANGE_WAIT_BEFORE
+            | libc::SYNC_FILE_RANGE_WRITE
+            | libc::SYNC_FILE_RANGE_WAIT_AFTER;
+        // An error is reported once to each descriptor, and `flush` must still get it on the other.
+        // SAFETY: the call takes no pointers.
+        match unsafe { libc::sync_file_range(direct.as_raw_fd(), offset as i64, from.len() as i64, how) } {
+            0 => Ok(()),
+            _ => Err(io::Error::last_os_error()),
+        }
     }
 
     fn flush(&self) -> io::Result<()> {

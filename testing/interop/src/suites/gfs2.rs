@@ -95,6 +95,8 @@ const SCENARIOS: &[Scenario<Stage>] = &[
     calling("append-only-and-immutable", |s| calls::on_both(s, "protected_files")),
     calling("synchronous-flag", calls::synchronous_flag),
     calling("times", |s| calls::on_both(s, "change_times access_times open_is_no_access")),
+    calling("block-addresses", |s| calls::on_both(s, "block_addresses")),
+    calling("direct-overwrites", |s| calls::on_both(s, "direct_overwrites")),
     calling("trim-ranges", calls::trim_ranges),
     calling("file-handles", calls::file_handles),
     quick("second-mount", calls::second_mount),

@@ -370,4 +370,14 @@ impl Transaction<'_> {
         }
         if wanted == Seek::Hole { Ok(end) } else { Err(Abort::Refused(Errno::NXIO)) }
     }
+
+    /// Returns the address of a file's block, unless it is a hole or is written through the journal.
+    pub fn block_address(&mut self, ino: u64, block: u64) -> Attempt<Option<u64>> {
+        let dinode = self.regular_dinode(ino)?;
+        let is_journaled = dinode.is_stuffed() || dinode.flags().contains(Flags::JDATA);
+        if is_journaled || block >= dinode.size.get().div_ceil(self.block_bytes()) {
+            return Ok(None);
+        }
+        Ok(self.map(ino, block, 1)?.physical)
+    }
 }

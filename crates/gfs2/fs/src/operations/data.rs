@@ -14,6 +14,7 @@ use crate::handover::{HandoverKey, HandoverStore};
 use crate::inode::attributes::Attributes;
 use crate::inode::file::{ReadSegment, SIZE_MAX, Seek};
 use crate::inode::io_lock::WHOLE_FILE;
+use crate::transaction::data_write::WriteMode;
 
 /// Maximum number of pointer blocks that one transaction processes when freeing a file. Halved until it fits
 /// the journal.
@@ -122,12 +123,31 @@ impl FileSystem {
             return Ok(());
         }
         let _guard = self.lock_blocks_for_write(ino, &self.blocks_of(offset, payload.len()))?;
-        self.write_locked(ino, offset, payload)
+        self.write_locked(ino, offset, payload, WriteMode::Cached)
     }
 
-    fn write_locked(&self, ino: u64, offset: u64, payload: &[u8]) -> Result<(), Error> {
+    /// Like `write`, for `O_DIRECT`: data that replaces committed data is on the disk when this returns.
+    ///
+    /// # Errors
+    /// Also EIO, after which any part may have been written.
+    pub fn write_directly(&self, ino: u64, offset: u64, payload: &[u8]) -> Result<(), Error> {
+        if payload.is_empty() {
+            return Ok(());
+        }
+        let _guard = self.lock_blocks_for_write(ino, &self.blocks_of(offset, payload.len()))?;
+        let old = self.run(|tx| tx.plan_read(ino, offset, payload.len()))?;
+        let on_disk =
+            |segment: &ReadSegment| if let ReadSegment::Disk { len, .. } = segment { *len } else { 0 };
+        let mode = match old.iter().map(on_disk).sum::<usize>() == payload.len() {
+            true => WriteMode::DirectOverwrite,
+            false => WriteMode::Direct,
+        };
+        self.write_locked(ino, offset, payload, mode)
+    }
+
+    fn write_locked(&self, ino: u64, offset: u64, payload: &[u8], mode: WriteMode) -> Result<(), Error> {
         self.prepare_extension(ino, offset)?;
-        self.run_with(payload, |tx| tx.plan_write(ino, offset, payload))
+        self.run_with(payload, mode, |tx| tx.plan_write(ino, offset, payload))
     }
 
     /// Atomically appends all of `payload` to the file, and returns the offset at which it was written.
@@ -171,7 +191,7 @@ impl FileSystem {
         let _guard = self.lock_inode_for_write(ino)?;
         let end = self.attributes(ino)?.size;
         report(end);
-        self.write_locked(ino, end, payload).map(|()| end)
+        self.write_locked(ino, end, payload, WriteMode::Cached).map(|()| end)
     }
 
     /// The number of bytes that the owner of an inode can still allocate, within the free space and the quotas.
@@ -281,6 +301,15 @@ impl FileSystem {
     pub fn seek(&self, ino: u64, offset: u64, wanted: Seek) -> Result<u64, Error> {
         let _guard = self.lock_inode(ino, WHOLE_FILE, LockMode::Shared)?;
         self.run(|tx| tx.seek(ino, offset, wanted))
+    }
+
+    /// Returns the address of a file's block on the device. Holes and journaled data have none.
+    ///
+    /// # Errors
+    /// If the inode is not a regular file.
+    pub fn block_address(&self, ino: u64, block: u64) -> Result<Option<u64>, Error> {
+        let _guard = self.lock_inode(ino, WHOLE_FILE, LockMode::Shared)?;
+        self.run(|tx| tx.block_address(ino, block))
     }
 
     /// Frees an unlinked inode that is not open on this node; any other inode is left unchanged. Returns false if

@@ -12,6 +12,16 @@ pub(crate) struct DataWrite {
     pub source: WriteSource,
 }
 
+/// How an operation's file data goes to the device.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum WriteMode {
+    Cached,
+    /// Past the device's page cache.
+    Direct,
+    /// The same, and only over data that the file already has, so that a failure exposes nothing.
+    DirectOverwrite,
+}
+
 /// The source of the bytes for a queued write of file data.
 #[derive(Debug)]
 pub(crate) enum WriteSource {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use rustix::io::Errno;
 use threads::{Instant, MutexGuard};
 
-use super::data_write::{DataWrite, WriteSource};
+use super::data_write::{DataWrite, WriteMode, WriteSource};
 use super::state::Core;
 use super::{Completed, Transaction};
 use crate::error::{Abort, Attempt, Error};
@@ -30,7 +30,7 @@ impl FileSystem {
         &self,
         operation: impl FnMut(&mut Transaction<'_>) -> Attempt<T>,
     ) -> Result<T, Error> {
-        self.run_with(&[], operation)
+        self.run_with(&[], WriteMode::Cached, operation)
     }
 
     /// Runs an operation, retrying it after fetching any blocks, glocks or journal space that it lacked. Then
@@ -38,6 +38,7 @@ impl FileSystem {
     pub(crate) fn run_with<T>(
         &self,
         payload: &[u8],
+        mode: WriteMode,
         mut operation: impl FnMut(&mut Transaction<'_>) -> Attempt<T>,
     ) -> Result<T, Error> {
         let mut times_full: u32 = 0;
@@ -57,10 +58,11 @@ impl FileSystem {
                         // transaction.
                         self.journal_writer.begin_data_writes(generation);
                         drop(core);
-                        let written = self.write_data(payload, &writes).and_then(|()| match record {
-                            Some((record, written)) => Ok(written.mark_written(record)?),
-                            None => Ok(()),
-                        });
+                        let mut written = self.write_data(payload, &writes, mode);
+                        // The operation's other changes stay after a failed overwrite.
+                        if let (Ok(()) | Err(Error::Disk(_)), Some((record, log))) = (&written, record) {
+                            written = log.mark_written(record).map_err(Error::from).and(written);
+                        }
                         self.journal_writer.end_data_writes(generation);
                         written?;
                     } else {
@@ -93,9 +95,9 @@ impl FileSystem {
                     drop(core);
                     // Release all holders and reacquire in lock order, to avoid deadlocks.
                     drop(holders.take());
-                    for (name, mode) in missing {
-                        let wanted = required.entry(name).or_insert(mode);
-                        *wanted = mode.max(*wanted);
+                    for (name, needed) in missing {
+                        let wanted = required.entry(name).or_insert(needed);
+                        *wanted = needed.max(*wanted);
                     }
                     holders = Some(self.acquire_glocks(&required)?);
                 }
@@ -182,7 +184,11 @@ impl FileSystem {
         Ok(())
     }
 
-    fn write_data(&self, payload: &[u8], writes: &[DataWrite]) -> Result<(), Error> {
+    fn write_data(&self, payload: &[u8], writes: &[DataWrite], mode: WriteMode) -> Result<(), Error> {
+        let write = |bytes: &[u8], offset| match mode {
+            WriteMode::Cached => self.device.write_at(bytes, offset),
+            WriteMode::Direct | WriteMode::DirectOverwrite => self.device.write_through(bytes, offset),
+        };
         let is_within_a_block = |offset: u64| !offset.is_multiple_of(self.geometry.block.bytes() as u64);
         // Merge the parts of a new block into one write, so that the device gets whole blocks.
         let parts =
@@ -192,15 +198,17 @@ impl FileSystem {
                 [DataWrite { offset, source: WriteSource::Zeroes(len) }] => {
                     self.write_zeroes(*offset..offset + len)
                 }
-                [one] => self.device.write_at(&one.source.bytes(payload), one.offset),
+                [one] => write(&one.source.bytes(payload), one.offset),
                 parts => {
                     let bytes: Vec<_> = parts.iter().map(|part| part.source.bytes(payload)).collect();
-                    self.device.write_at(&bytes.concat(), parts[0].offset)
+                    write(&bytes.concat(), parts[0].offset)
                 }
             };
-            // The blocks already belong to the file. Withdraw, so that their stale contents are never
-            // exposed.
-            written.map_err(|why| self.withdraw(format!("cannot write file data: {why}")))?;
+            written.map_err(|why| match mode {
+                WriteMode::DirectOverwrite => Error::Disk(why),
+                // The blocks already belong to the file, and their stale contents must never be exposed.
+                _ => self.withdraw(format!("cannot write file data: {why}")),
+            })?;
         }
         Ok(())
     }

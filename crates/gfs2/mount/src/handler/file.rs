@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use fuse::abi::{
-    FOPEN_CACHE_DIR, FOPEN_DIRECT_IO, FOPEN_IO_URING_ZERO_COPY, FOPEN_KEEP_CACHE, FOPEN_NOFLUSH,
+    BmapIn, FOPEN_CACHE_DIR, FOPEN_DIRECT_IO, FOPEN_IO_URING_ZERO_COPY, FOPEN_KEEP_CACHE, FOPEN_NOFLUSH,
     FOPEN_PARALLEL_DIRECT_WRITES, LseekIn, OpenOut, READ_LOCKOWNER, RELEASE_FLOCK_UNLOCK, ReadIn, ReleaseIn,
 };
 use fuse::{Answer, Call, Errno, Request};
@@ -150,6 +150,19 @@ impl Handler {
             }
             Ok(extent.len)
         });
+    }
+
+    /// Handles BMAP, for FIBMAP and swapon(2). The latter starts at the first block, and from then on uses the device
+    /// directly, so none of the file's data may reach the device later.
+    pub(super) fn map_block(&self, ino: u64, args: &BmapIn) -> Outcome {
+        if args.blocksize != self.block_bytes {
+            return Err(Errno::INVAL);
+        }
+        let address = self.fs.block_address(ino, args.block).map_err(errno_of)?;
+        if args.block == 0 && address.is_some() {
+            self.fs.sync().map_err(errno_of)?;
+        }
+        Ok(Answer::Block(address.unwrap_or(0)))
     }
 
     /// Handles LSEEK. Calling a hole data is allowed, but not the reverse: cp(1) would skip it.

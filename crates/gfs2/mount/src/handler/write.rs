@@ -39,6 +39,10 @@ fn is_append(write: &WriteIn) -> bool {
     write.flags & libc::O_APPEND as u32 != 0
 }
 
+fn is_direct(write: &WriteIn) -> bool {
+    write.flags & libc::O_DIRECT as u32 != 0
+}
+
 impl Handler {
     /// Executes a WRITE on a single-node mount.
     pub(super) fn write(&self, request: &Request<'_>, write: &WriteIn, bytes: &[u8]) -> Outcome {
@@ -46,8 +50,10 @@ impl Handler {
         let inode = self.fs.attributes(ino).map_err(errno_of)?;
         // Otherwise the kernel's offset is used, in any order.
         let _turn = is_protected(&inode).then(|| self.await_earlier_parts(request, write));
-        let done =
-            self.admit_write(request, &inode, write).and_then(|()| self.fs.write(ino, write.offset, bytes));
+        let done = self.admit_write(request, &inode, write).and_then(|()| match is_direct(write) {
+            true => self.fs.write_directly(ino, write.offset, bytes),
+            false => self.fs.write(ino, write.offset, bytes),
+        });
         if let Some(low_space) = &self.low_space {
             low_space.written(&self.fs, request.node, ino, write, &done);
         }

@@ -1,6 +1,6 @@
 """Checks of system calls on a mounted GFS2, as root: calls.py DIRECTORY CHECK..."""
 
-import ctypes, errno, fcntl, mmap, os, signal, struct, subprocess, sys, time, traceback
+import contextlib, ctypes, errno, fcntl, mmap, os, signal, struct, subprocess, sys, time, traceback
 
 PAGE, MIB, USER = 4096, 1 << 20, 4001
 libc = ctypes.CDLL(None, use_errno=True)
@@ -137,6 +137,28 @@ def change_times():
     assert os.fstat(file).st_ctime_ns > before.st_ctime_ns
 
 
+def block_addresses():
+    FIBMAP, first, third = 1, os.urandom(PAGE), os.urandom(PAGE)
+    file = create("blocks", first)
+    os.pwrite(file, third, 2 * PAGE)
+    os.fsync(file)
+    addresses = [struct.unpack("i", fcntl.ioctl(file, FIBMAP, struct.pack("i", block)))[0] for block in range(4)]
+    assert addresses[1] == addresses[3] == 0, addresses
+    disk = os.open(os.environ["DISK"], os.O_RDONLY)
+    os.posix_fadvise(disk, 0, 0, os.POSIX_FADV_DONTNEED)
+    assert [os.pread(disk, PAGE, address * PAGE) for address in addresses[::2]] == [first, third]
+
+
+def direct_overwrites():
+    """What the image has would survive a power cut."""
+    os.fsync(create("direct", bytes(4 * PAGE)))
+    file, buffer = os.open("direct", os.O_WRONLY | os.O_DIRECT), mmap.mmap(-1, PAGE)
+    for offset, size in (0, PAGE), (2 * PAGE + 512, 512):
+        buffer[:size] = os.urandom(size)
+        assert os.pwrite(file, memoryview(buffer)[:size], offset) == size
+        assert buffer[:size] in content(os.environ["DISK"]), f"{size} bytes are not on the disk"
+
+
 def until_full(code):
     """Every write and store that has succeeded survives the end of the space."""
     data = os.urandom(MIB)
@@ -226,9 +248,10 @@ def protected_files():
         with mmap.mmap(early, 0) as pages:
             pages[:2] = b"ow"
             chattr("+" + flag, flag)
-            # The kernel writes all pages back through the file that was mapped last.
-            later = os.open(flag, os.O_RDWR | os.O_APPEND) if flag == "a" else early
-            with mmap.mmap(later, 0, prot=mmap.PROT_READ):
+            with contextlib.ExitStack() as later:
+                # FUSE cannot refuse this mapping, and then writes all pages back through its file.
+                with contextlib.suppress(PermissionError):
+                    later.enter_context(mmap.mmap(os.open(flag, os.O_RDWR | os.O_APPEND), 0, prot=mmap.PROT_READ))
                 pages[2:4] = b"n\n"
                 pages.flush()
         refused(errno.EPERM, os.open, flag, os.O_WRONLY)

@@ -9,7 +9,7 @@ use super::stage::{Implementation, Stage};
 /// A Python program that takes a directory and the names of checks.
 pub const CHECKS: &str = include_str!("calls.py");
 
-const PYTHON: &str = "python3 $shelf/calls.py $top";
+const PYTHON: &str = "DISK=$disk python3 $shelf/calls.py $top";
 
 fn prepare(stage: &Stage) -> anyhow::Result<()> {
     stage.make(64, "-J 8 -c 1")?;
