@@ -158,6 +158,23 @@ impl FileDevice {
         self.direct.as_ref().filter(|_| is_direct).unwrap_or(&self.file)
     }
 
+    /// Writes through the page cache, where another thread may be writing the rest of the page, and waits for the disk.
+    fn write_part_of_page(&self, direct: &File, from: &[u8], offset: u64) -> io::Result<()> {
+        if from.is_empty() {
+            return Ok(());
+        }
+        self.file.write_all_at(from, offset)?;
+        let how = libc::SYNC_FILE_RANGE_WAIT_BEFORE
+            | libc::SYNC_FILE_RANGE_WRITE
+            | libc::SYNC_FILE_RANGE_WAIT_AFTER;
+        // An error is reported once to each descriptor, and `flush` must still get it on the other.
+        // SAFETY: the call takes no pointers.
+        match unsafe { libc::sync_file_range(direct.as_raw_fd(), offset as i64, from.len() as i64, how) } {
+            0 => Ok(()),
+            _ => Err(io::Error::last_os_error()),
+        }
+    }
+
     /// Opens a device for reading and writing with `O_EXCL`.
     ///
     /// # Errors
@@ -266,25 +283,19 @@ impl Device for FileDevice {
         let Some(direct) = self.direct.as_ref().filter(|_| self.shared_sector_bytes.is_none()) else {
             return self.write_at(from, offset);
         };
-        if is_aligned(from, offset, ALIGNMENT_BYTES) {
-            return direct.write_all_at(from, offset);
+        let head_bytes = offset.next_multiple_of(ALIGNMENT_BYTES as u64) - offset;
+        let (head, rest) = from.split_at(from.len().min(head_bytes as usize));
+        let (pages, tail) = rest.split_at(rest.len() - rest.len() % ALIGNMENT_BYTES);
+        self.write_part_of_page(direct, head, offset)?;
+        let offset = offset + head.len() as u64;
+        if pages.is_empty() || is_aligned(pages, offset, ALIGNMENT_BYTES) {
+            direct.write_all_at(pages, offset)?;
+        } else {
+            let mut aligned = Buffer::new(pages.len());
+            aligned.copy_from_slice(pages);
+            direct.write_all_at(&aligned, offset)?;
         }
-        if offset.is_multiple_of(ALIGNMENT_BYTES as u64) && from.len().is_multiple_of(ALIGNMENT_BYTES) {
-            let mut aligned = Buffer::new(from.len());
-            aligned.copy_from_slice(from);
-            return direct.write_all_at(&aligned, offset);
-        }
-        // Another thread may be writing the rest of these pages to the cache.
-        self.file.write_all_at(from, offset)?;
-        let how = libc::SYNC_FILE_RANGE_WAIT_BEFORE
-            | libc::SYNC_FILE_RANGE_WRITE
-            | libc::SYNC_FILE_RANGE_WAIT_AFTER;
-        // An error is reported once to each descriptor, and `flush` must still get it on the other.
-        // SAFETY: the call takes no pointers.
-        match unsafe { libc::sync_file_range(direct.as_raw_fd(), offset as i64, from.len() as i64, how) } {
-            0 => Ok(()),
-            _ => Err(io::Error::last_os_error()),
-        }
+        self.write_part_of_page(direct, tail, offset + pages.len() as u64)
     }
 
     fn flush(&self) -> io::Result<()> {

@@ -152,8 +152,8 @@ def block_addresses():
 def direct_overwrites():
     """What the image has would survive a power cut."""
     os.fsync(create("direct", bytes(4 * PAGE)))
-    file, buffer = os.open("direct", os.O_WRONLY | os.O_DIRECT), mmap.mmap(-1, PAGE)
-    for offset, size in (0, PAGE), (2 * PAGE + 512, 512):
+    file, buffer = os.open("direct", os.O_WRONLY | os.O_DIRECT), mmap.mmap(-1, 2 * PAGE)
+    for offset, size in (0, PAGE), (2 * PAGE + 512, 512), (PAGE + 512, 2 * PAGE):
         buffer[:size] = os.urandom(size)
         assert os.pwrite(file, memoryview(buffer)[:size], offset) == size
         assert buffer[:size] in content(os.environ["DISK"]), f"{size} bytes are not on the disk"
