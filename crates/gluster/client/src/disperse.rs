@@ -199,6 +199,7 @@ impl DisperseSet {
             Request::FTruncate(to) => Box::pin(self.truncate(caller, to.gfid, Some(to.fd), to.offset)),
             Request::Fallocate(fallocate) => Box::pin(self.fallocate(caller, fallocate)),
             Request::Discard(discard) => Box::pin(self.discard(caller, discard)),
+            Request::ZeroFill(fill) => Box::pin(self.zero_fill(caller, fill)),
             Request::OpenDir(open) => Box::pin(async { Ok(self.open_directory(open.gfid)) }),
             Request::ReadDirP(read) => Box::pin(self.read_directory(caller, read)),
             Request::FsyncDir(fsync) => Box::pin(self.sync_directory(fsync.gfid)),
@@ -210,7 +211,7 @@ impl DisperseSet {
             Request::Flush(flush) => Box::pin(self.flush(caller, flush)),
             Request::FGetXattr(get) => Box::pin(self.interrupt_lock(caller, get)),
             Request::StatFs(_) => Box::pin(self.statfs(caller, request)),
-            // Upstream has no ZEROFILL on dispersed volumes either. DHT sends none of the others.
+            // DHT sends none of the others.
             _ => Box::pin(async { Err(Errno::OPNOTSUPP) }),
         }
     }

@@ -1,4 +1,4 @@
-//! Changes a file's size and allocation: truncate, fallocate and discard.
+//! Changes a file's size and allocation: truncate, fallocate, discard and zerofill.
 //!
 //! Fragments grow before the stored size does, and shrink after it. A dirty file may therefore have leftovers
 //! beyond its end, which are removed before it grows again.
@@ -9,7 +9,7 @@ use std::sync::Arc;
 use gluster_erasure::CHUNK_BYTES;
 use gluster_format::Gfid;
 use gluster_format::dict::Dict;
-use gluster_format::fop::{ANONYMOUS_FD, Discard, FTruncate, Fallocate, Request, Truncate};
+use gluster_format::fop::{ANONYMOUS_FD, Discard, FTruncate, Fallocate, Request, Truncate, ZeroFill};
 use gluster_format::rpc::Caller;
 
 use super::DisperseSet;
@@ -174,6 +174,21 @@ impl DisperseSet {
             self.store_size(&transaction, end).await?;
         }
         self.sized_reply(&reply?, 0, [old, transaction.size()])
+    }
+
+    /// Zeroes a range and leaves it allocated. The first allocation fails before any data has changed, and its reply
+    /// has the file's net growth.
+    pub(super) async fn zero_fill(
+        self: &Arc<Self>,
+        caller: &Caller<'_>,
+        fill: &ZeroFill<'_>,
+    ) -> Result<RawReply, Errno> {
+        let &ZeroFill { gfid, fd, offset, size, .. } = fill;
+        let allocate = Fallocate { gfid, fd, flags: 0, offset, size, xdata: fill.xdata.clone() };
+        let reply = self.fallocate(caller, &allocate).await?;
+        self.discard(caller, &Discard { gfid, fd, offset, size, ..Discard::default() }).await?;
+        self.fallocate(caller, &Fallocate { flags: FALLOC_FL_KEEP_SIZE, ..allocate }).await?;
+        Ok(reply)
     }
 
     /// Punches a hole. The stripes at its edges are overwritten with zeros instead.

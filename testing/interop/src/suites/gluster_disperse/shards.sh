@@ -13,6 +13,11 @@ for where in ours model; do
     seq 400000 | dd of=/mnt/$where/theirs bs=70001 seek=50 conv=notrunc iflag=fullblock status=none
     truncate -s 5000001 /mnt/$where/ours
 done
+# One range crosses a shard's end, and one the file's.
+for offset in 4100001 4900001; do
+    fallocate --zero-range --offset $offset --length 200003 /mnt/ours/ours
+    dd if=/dev/zero of=/mnt/model/ours bs=200003 count=1 seek=$offset oflag=seek_bytes conv=notrunc status=none
+done
 revive
 detach ours
 heal ours
