@@ -348,6 +348,13 @@ impl FileSystem {
         self.volume.release_eager_locks().await;
     }
 
+    /// Gives the volume what GlusterFS's client needs to read a file. Call it before each write.
+    pub async fn prepare_write(&self) {
+        if let Some(sharding) = &self.sharding {
+            Box::pin(sharding.ensure_directory()).await;
+        }
+    }
+
     /// Closes an open file on the bricks.
     pub async fn release(&self, handle: &Handle) {
         self.deferral.close(handle).await;

@@ -105,6 +105,11 @@ struct HandleState {
 }
 
 impl Handle {
+    /// Whether the bricks may refuse I/O through this file that is not aligned to their sectors.
+    pub const fn is_direct(&self) -> bool {
+        self.flags & O_DIRECT != 0
+    }
+
     pub(crate) fn new(inode: Arc<Inode>, flags: u32, fds: Fds, connected: ConnectionSnapshot) -> Arc<Self> {
         let opened = HandleState {
             fds: fds.bound_to(&connected),

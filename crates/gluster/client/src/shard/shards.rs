@@ -119,6 +119,12 @@ impl Sharding {
         Ok(Some(directory))
     }
 
+    /// Creates `/.shard` unless it is known to exist. Without it, GlusterFS's client reads even the first block of a
+    /// file as zeros. After a failure the next call tries again.
+    pub async fn ensure_directory(&self) {
+        let _ = self.directory(SHARD_DIRECTORY, true).await;
+    }
+
     fn keep_directory(&self, key: Gfid, directory: Arc<Inode>) -> Arc<Inode> {
         locked(&self.cache).directories.insert(key, Arc::clone(&directory));
         directory

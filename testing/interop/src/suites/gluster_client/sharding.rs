@@ -46,6 +46,8 @@ pub const SCENARIOS: &[Scenario<GlusterContext>] = checks![
     ("sharded-damage", false),
     ("sharded-writers-at-once", false),
     ("sharded-page-caches", false),
+    ("sharded-only-small-files", false),
+    ("sharded-mapped-and-direct", false),
     ("sharded-switched-on", false),
     ("sharded-daemon-killed", false),
     ("sharded-qcow2-image", false),

@@ -57,6 +57,27 @@ def page_caches():
     os.truncate(reader / 'small', 0)
     assert os.stat(reader / 'small').st_mtime_ns > before
 
+def only_small_files():
+    """GlusterFS's client reads a volume on which no file has a second block, and no write has grown one."""
+    start()
+    path = mount_ours('v') / 'f'
+    path.touch()
+    os.truncate(path, 5000)
+    write(path, 0, pattern(5000))
+    assert_same(read_by_real('f'), pattern(5000))
+
+def mapped_and_direct():
+    """The last page of a mapping is written back in part, which a descriptor with O_DIRECT would refuse."""
+    import mmap
+    start()
+    file = os.open(mount_ours('v') / 'f', os.O_RDWR | os.O_CREAT | os.O_DIRECT)
+    os.ftruncate(file, 5000)
+    with mmap.mmap(file, 0) as pages:
+        pages[:] = pattern(5000)
+        pages.flush()
+    os.close(file)
+    assert_same(read_by_real('f'), pattern(5000))
+
 def switched_on():
     """Each file keeps the block size, or the lack of one, with which it was created."""
     start(is_sharded=False)
