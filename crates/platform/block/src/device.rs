@@ -7,6 +7,7 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Mutex, PoisonError};
 
 use rustix::fs::{Advice, FallocateFlags, Mode, OFlags};
 
@@ -76,6 +77,9 @@ pub struct FileDevice {
     file: File,
     /// A second descriptor with `O_DIRECT` for large transfers, if the device supports it.
     direct: Option<File>,
+    /// Idle descriptors for `write_part_of_page`. The kernel reports an error once to each descriptor, so neither
+    /// `flush` nor another write may share the one that waits for it.
+    watchers: Mutex<Vec<File>>,
     size_bytes: AtomicU64,
     is_block_device: bool,
     /// The logical sector size, set if other nodes also write to the disk. All transfers then bypass the page
@@ -107,8 +111,14 @@ impl FileDevice {
         }
         let is_block_device = kind == rustix::fs::FileType::BlockDevice;
         let direct = if is_block_device { reopen_direct(&file) } else { None };
-        let device =
-            Self { file, direct, size_bytes: AtomicU64::new(0), is_block_device, shared_sector_bytes: None };
+        let device = Self {
+            file,
+            direct,
+            watchers: Mutex::default(),
+            size_bytes: AtomicU64::new(0),
+            is_block_device,
+            shared_sector_bytes: None,
+        };
         device.measure()?;
         Ok(device)
     }
@@ -159,20 +169,33 @@ impl FileDevice {
     }
 
     /// Writes through the page cache, where another thread may be writing the rest of the page, and waits for the disk.
-    fn write_part_of_page(&self, direct: &File, from: &[u8], offset: u64) -> io::Result<()> {
+    fn write_part_of_page(&self, from: &[u8], offset: u64) -> io::Result<()> {
         if from.is_empty() {
             return Ok(());
         }
-        self.file.write_all_at(from, offset)?;
-        let how = libc::SYNC_FILE_RANGE_WAIT_BEFORE
-            | libc::SYNC_FILE_RANGE_WRITE
-            | libc::SYNC_FILE_RANGE_WAIT_AFTER;
-        // An error is reported once to each descriptor, and `flush` must still get it on the other.
-        // SAFETY: the call takes no pointers.
-        match unsafe { libc::sync_file_range(direct.as_raw_fd(), offset as i64, from.len() as i64, how) } {
-            0 => Ok(()),
-            _ => Err(io::Error::last_os_error()),
-        }
+        let watchers = || self.watchers.lock().unwrap_or_else(PoisonError::into_inner);
+        let idle = watchers().pop();
+        let watcher =
+            idle.map_or_else(|| File::open(format!("/proc/self/fd/{}", self.file.as_raw_fd())), Ok)?;
+        let sync = |how| {
+            // SAFETY: the call takes no pointers.
+            match unsafe { libc::sync_file_range(watcher.as_raw_fd(), offset as i64, from.len() as i64, how) }
+            {
+                0 => Ok(()),
+                _ => Err(io::Error::last_os_error()),
+            }
+        };
+        // This takes the errors of earlier writes.
+        let _ = sync(libc::SYNC_FILE_RANGE_WAIT_BEFORE);
+        let written = self.file.write_all_at(from, offset).and_then(|()| {
+            sync(
+                libc::SYNC_FILE_RANGE_WAIT_BEFORE
+                    | libc::SYNC_FILE_RANGE_WRITE
+                    | libc::SYNC_FILE_RANGE_WAIT_AFTER,
+            )
+        });
+        watchers().push(watcher);
+        written
     }
 
     /// Opens a device for reading and writing with `O_EXCL`.
@@ -286,7 +309,7 @@ impl Device for FileDevice {
         let head_bytes = offset.next_multiple_of(ALIGNMENT_BYTES as u64) - offset;
         let (head, rest) = from.split_at(from.len().min(head_bytes as usize));
         let (pages, tail) = rest.split_at(rest.len() - rest.len() % ALIGNMENT_BYTES);
-        self.write_part_of_page(direct, head, offset)?;
+        self.write_part_of_page(head, offset)?;
         let offset = offset + head.len() as u64;
         if pages.is_empty() || is_aligned(pages, offset, ALIGNMENT_BYTES) {
             direct.write_all_at(pages, offset)?;
@@ -295,7 +318,7 @@ impl Device for FileDevice {
             aligned.copy_from_slice(pages);
             direct.write_all_at(&aligned, offset)?;
         }
-        self.write_part_of_page(direct, tail, offset + pages.len() as u64)
+        self.write_part_of_page(tail, offset + pages.len() as u64)
     }
 
     fn flush(&self) -> io::Result<()> {
