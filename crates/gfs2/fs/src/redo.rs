@@ -26,25 +26,28 @@ use std::sync::Arc;
 use gfs2_format::quota::StatfsChange;
 use rustc_hash::FxHashSet;
 use rustix::fs::MemfdFlags;
-use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
+use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout};
 
 use crate::redo::request::{THREAD_SLOTS, current_request};
 use crate::transaction::cache::BufferState;
 use crate::transaction::data_write::{DataWrite, WriteSource};
 use crate::transaction::dirty_data::BufferedWrites;
+use crate::transaction::overwrites::WriteFailures;
 
 /// The size of each of the redo log's two areas for records. A journal transaction is committed once its redo
 /// records fill half of an area.
 const AREA_BYTES: u64 = 16 << 20;
 
 /// The page size of the redo log's file. A write within one page is atomic even if the process is killed. The
-/// file has one page for the `FileHeader`, one for the threads' request IDs and one for inherited request
+/// file has one page for the `FileHeader` and the `WriteFailures`, one for the threads' request IDs and one for inherited request
 /// IDs, followed by two areas for records.
 const PAGE_BYTES: u64 = 4096;
+const WRITE_FAILURES_OFFSET: u64 = size_of::<FileHeader>() as u64;
 const THREAD_SLOTS_OFFSET: u64 = PAGE_BYTES;
 const INHERITED_IDS_OFFSET: u64 = 2 * PAGE_BYTES;
 const AREAS_OFFSET: u64 = 3 * PAGE_BYTES;
 const _: () = assert!(THREAD_SLOTS * size_of::<u64>() == PAGE_BYTES as usize);
+const _: () = assert!(WRITE_FAILURES_OFFSET as usize + size_of::<WriteFailures>() <= PAGE_BYTES as usize);
 
 /// Changed byte ranges of a block that are separated by fewer unchanged bytes than this are merged in a redo
 /// record, since the header of a separate change would take more space.
@@ -188,6 +191,16 @@ impl RedoLog {
         self.memory.write_all_at(header.as_bytes(), 0)
     }
 
+    pub(crate) fn write_failures(&self) -> io::Result<WriteFailures> {
+        let mut failures = WriteFailures::new_zeroed();
+        self.memory.read_exact_at(failures.as_mut_bytes(), WRITE_FAILURES_OFFSET)?;
+        Ok(failures)
+    }
+
+    pub(crate) fn set_write_failures(&self, failures: &WriteFailures) -> io::Result<()> {
+        self.memory.write_all_at(failures.as_bytes(), WRITE_FAILURES_OFFSET)
+    }
+
     pub(crate) fn write_marker(&self) -> WriteMarker {
         WriteMarker(Arc::clone(&self.memory))
     }
@@ -250,8 +263,11 @@ impl RedoLog {
             match source {
                 WriteSource::Bytes(bytes) => self.push(WRITE, 0, *offset, bytes.len() as u64, bytes),
                 WriteSource::Zeroes(len) => self.push(ZEROES, 0, *offset, *len, &[]),
-                // The kernel resends the payload of an unanswered write.
-                WriteSource::Payload(_) => continue,
+                // The kernel resends the payload of an unanswered write, but only after the replay has been committed.
+                WriteSource::Payload { range, is_first: true } => {
+                    self.push(ZEROES, 0, *offset, range.len() as u64, &[])
+                }
+                WriteSource::Payload { is_first: false, .. } => continue,
             }
             has_writes = true;
         }

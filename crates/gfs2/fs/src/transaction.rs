@@ -9,6 +9,7 @@ pub(crate) mod cache;
 pub(crate) mod data_write;
 pub(crate) mod dirty_data;
 pub(crate) mod gate;
+pub(crate) mod overwrites;
 mod run;
 pub(crate) mod state;
 
@@ -34,6 +35,8 @@ struct Completed<T> {
     value: T,
     /// File data that must reach the device before the transaction commits.
     writes: Vec<DataWrite>,
+    /// The operation only [overwrites] file data.
+    is_overwrite: bool,
     /// The offset of the operation's record in the redo log, from which a restarted daemon repeats
     /// uncommitted operations. It comes with the handle that marks the record's data writes as done.
     record: Option<(u64, WriteMarker)>,
@@ -56,6 +59,8 @@ pub(crate) struct Transaction<'a> {
     writes: Vec<DataWrite>,
     /// The new data blocks that stay in memory until the commit.
     buffered_blocks: Vec<u64>,
+    /// The file that the attempt writes to within its size.
+    rewritten: Option<u64>,
     attempt: u64,
     undo: Vec<Undo>,
     /// The inode whose dinode was accessed last. Blocks accessed after it are assumed to be protected by this
@@ -83,6 +88,7 @@ impl Transaction<'_> {
             now: OnceCell::new(),
             writes: Vec::new(),
             buffered_blocks: Vec::new(),
+            rewritten: None,
             attempt,
             undo: Vec::new(),
             inode: 0,
@@ -90,12 +96,18 @@ impl Transaction<'_> {
         let result = tx.ensure_rindex().and_then(|()| operation(&mut tx)).and_then(|value| {
             let new_blocks: Vec<u64> = std::mem::take(&mut tx.buffered_blocks);
             let buffered: BufferedWrites = tx.core.dirty_data.take_from(&mut tx.writes, new_blocks, payload);
-            let record =
-                if tx.undo.is_empty() && buffered.parts.is_empty() { None } else { tx.admit(&buffered)? };
-            if let Some(log) = &tx.core.log {
+            let is_logged: bool = !tx.undo.is_empty() || !buffered.parts.is_empty();
+            let record = if is_logged { tx.admit(&buffered)? } else { None };
+            // The one block is the dinode, with its new times.
+            let overwritten = tx.rewritten.filter(|_| tx.undo.len() == 1 && buffered.parts.is_empty());
+            if let Some(log) = &tx.core.log
+                && (is_logged || !tx.writes.is_empty())
+            {
                 tx.core.dirty_data.apply(&buffered, log.generation());
+                tx.core.overwrites.record(overwritten, log.generation());
             }
-            Ok(Completed { value, writes: std::mem::take(&mut tx.writes), record })
+            let writes: Vec<DataWrite> = std::mem::take(&mut tx.writes);
+            Ok(Completed { value, writes, is_overwrite: overwritten.is_some(), record })
         });
         if result.is_err() {
             tx.roll_back();
@@ -151,6 +163,12 @@ impl Transaction<'_> {
     /// Queues a write of file data. It is dropped if the current file system operation is rolled back.
     pub fn queue_write(&mut self, offset: u64, source: WriteSource) {
         self.writes.push(DataWrite { offset, source });
+    }
+
+    /// Declares that the attempt changes nothing in a file's dinode but its times. It is then an [overwrite](overwrites),
+    /// unless it changes other blocks too.
+    pub fn declare_rewrite(&mut self, ino: u64) {
+        self.rewritten = Some(ino);
     }
 
     /// If the device has no page cache, keeps newly allocated data blocks in memory until the commit. The attempt must

@@ -9,6 +9,7 @@ use fuse::{Errno, Request};
 use gfs2_fs::ignoring_quota_limits;
 use rustix::process::Pid;
 use rustix::thread::{CapabilitySet, capabilities};
+use rustix::time::{ClockId, clock_gettime};
 
 const SLEEP_CHECK_INTERVAL: Duration = Duration::from_millis(2);
 const SLEEP_CHECKS_MAX: u32 = 1000;
@@ -73,6 +74,23 @@ impl Caller {
             || matches!(self.system_call(), Some(libc::SYS_io_submit | libc::SYS_io_uring_enter))
     }
 
+    /// Whether the thread, which must be waiting for a reply, is in syncfs(2) or cannot be examined.
+    pub fn may_be_in_syncfs(&self) -> bool {
+        // A program for another instruction set has other numbers.
+        let others = [libc::SYS_sync, libc::SYS_mount, libc::SYS_fsconfig];
+        self.system_call().is_none_or(|call| !others.contains(&call))
+    }
+
+    /// The ID of the thread's process, and its start on the clock of [`uptime_ns`], rounded down to a clock tick.
+    pub fn process(&self) -> Option<(u64, u64)> {
+        const START_TIME: usize = 19;
+        let id = lines_of(self.thread, "status")
+            .find_map(|line| line.strip_prefix("Tgid:")?.trim().parse().ok())?;
+        let status = lines_of(id, "stat").last()?;
+        let ticks: u64 = status.rsplit_once(") ")?.1.split(' ').nth(START_TIME)?.parse().ok()?;
+        Some((id.into(), ticks.checked_mul(1_000_000_000 / rustix::param::clock_ticks_per_second())?))
+    }
+
     pub fn is_thread_of_io_uring(&self) -> bool {
         lines_of(self.thread, "comm").any(|name| name.starts_with("iou-"))
     }
@@ -98,6 +116,12 @@ impl Caller {
             outcome => outcome,
         }
     }
+}
+
+/// The time since the system started.
+pub fn uptime_ns() -> u64 {
+    let now = clock_gettime(ClockId::Boottime);
+    now.tv_sec as u64 * 1_000_000_000 + now.tv_nsec as u64
 }
 
 /// Whether a process in the daemon's PID namespace has a shared mapping of a file with this inode number. This waits
@@ -127,6 +151,16 @@ fn lines_of(thread: u32, name: &str) -> impl Iterator<Item = String> + use<> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_thread_belongs_to_a_process_that_has_started_recently() {
+        let started = std::thread::spawn(|| {
+            Caller { thread: rustix::thread::gettid().as_raw_pid() as u32, uid: 0, gid: 0 }.process()
+        });
+        let (id, start) = started.join().unwrap().unwrap();
+        assert_eq!(id, u64::from(std::process::id()));
+        assert!(Duration::from_nanos(uptime_ns() - start) < Duration::from_secs(120));
+    }
 
     #[test]
     fn a_thread_that_cannot_be_examined_has_only_what_its_ids_imply() {

@@ -30,7 +30,7 @@ use supervisor::mount::Traffic;
 
 use crate::append_order::AppendOrder;
 use crate::attributes::{self, CACHE_TIMEOUT, attr, decode_device};
-use crate::caller::Caller;
+use crate::caller::{Caller, uptime_ns};
 use crate::dentry_names::DentryNames;
 use crate::direct_writes::DirectWrites;
 use crate::failed_writes::FailedWrites;
@@ -40,6 +40,8 @@ use crate::low_space::LowSpace;
 use crate::mappings::Mappings;
 use crate::options::MountRequest;
 use crate::sync_window;
+use crate::write_errors::WriteErrors;
+use durability::UNIQUE_HANDLE_MIN;
 
 type Outcome = Result<Answer, Errno>;
 
@@ -72,6 +74,7 @@ pub struct Handler {
     append_order: AppendOrder,
     direct_writes: Arc<DirectWrites>,
     failed_writes: FailedWrites,
+    write_errors: WriteErrors,
     /// The kernel does not pass on sync(2) and syncfs(2).
     lacks_syncfs: bool,
     pub traffic: Traffic,
@@ -92,7 +95,7 @@ pub struct Handler {
     caches_dentries: bool,
     /// Large files ask for zero copy, which the kernel ignores unless it was negotiated.
     wants_zero_copy: bool,
-    /// The number for the next FUSE file handle, used when several nodes share the file system.
+    /// The number for the next FUSE file handle. It exceeds those of all previous workers.
     next_file_handle: AtomicU64,
 }
 
@@ -118,6 +121,9 @@ impl Handler {
         let flags = AtomicU32::new(request.flags.bits());
         let is_shared: bool = shared.is_some();
         let caches_dentries: bool = !is_shared || may_cache_dentries(&notifier, request);
+        let first_handle: u64 = shared
+            .as_ref()
+            .map_or_else(uptime_ns, |shared| shared.handover.first_id().max(UNIQUE_HANDLE_MIN));
         Ok(Self {
             fs,
             // With the writeback cache, the kernel keeps the times itself, and gets no answer about holes.
@@ -126,6 +132,7 @@ impl Handler {
             append_order: AppendOrder::default(),
             direct_writes: Arc::default(),
             failed_writes: FailedWrites::default(),
+            write_errors: WriteErrors::default(),
             lacks_syncfs: sync_window::is_needed(),
             traffic: Traffic::default(),
             wants_zero_copy: request.over_io_uring,
@@ -134,7 +141,7 @@ impl Handler {
             root,
             block_bytes: statistics.block_bytes,
             completed,
-            next_file_handle: AtomicU64::new(shared.as_ref().map_or(1, |shared| shared.handover.first_id())),
+            next_file_handle: AtomicU64::new(first_handle),
             shared,
             is_restartable,
             resends: Resends::default(),
@@ -351,9 +358,9 @@ impl Handler {
             }
             Operation::Lseek(args) => self.seek(ino, args),
             Operation::Bmap(args) => self.map_block(ino, args),
-            Operation::Fsync(_) | Operation::Fsyncdir(_) | Operation::Syncfs => {
-                self.fs.sync().map(|()| Answer::Done).map_err(errno_of)
-            }
+            Operation::Fsync(args) => self.sync_file(ino, args).map(|()| Answer::Done).map_err(errno_of),
+            Operation::Fsyncdir(_) => self.fs.sync().map(|()| Answer::Done).map_err(errno_of),
+            Operation::Syncfs => self.sync_all(Caller::of(request)).map(|()| Answer::Done).map_err(errno_of),
             Operation::Destroy => {
                 // The kernel releases the device only after this reply, so end any freeze first.
                 let _ = self.fs.thaw();

@@ -28,6 +28,7 @@ mod second_mount;
 mod start;
 mod sync_window;
 mod worker;
+mod write_errors;
 
 pub use options::command_line;
 pub use start::mount;

@@ -34,6 +34,9 @@ impl GrowthPlan {
 /// preallocated space, because the others may need blocks from its resource group.
 const ENTRIES_MAX: usize = 4096;
 
+/// Commits wait while this many new resource groups are written.
+const GROUPS_PER_FLUSH: usize = 32;
+
 impl FileSystem {
     /// Measures the device and plans the new resource groups, without changing anything.
     ///
@@ -114,7 +117,7 @@ impl FileSystem {
         let _ = self
             .device
             .discard(growth.begin << block.shift(), (growth.device - growth.begin) << block.shift());
-        for (at, entry) in entries.iter().enumerate() {
+        let write_group = |(at, entry): (usize, &RindexEntry)| {
             let addr = entry.addr.get();
             let skip = entries.get(at + 1).map_or(0, |next| (next.addr.get() - addr) as u32);
             let mut bytes = RgrpHeader::new(entry, skip, entry.data.get(), 0).as_bytes().to_vec();
@@ -123,8 +126,12 @@ impl FileSystem {
                 bytes.extend_from_slice(BlockKind::ResourceBitmap.header(0).as_bytes());
             }
             bytes.resize(bytes.len().next_multiple_of(block.bytes()), 0);
-            self.device.write_at(&bytes, addr << block.shift())?;
+            self.device.write_at(&bytes, addr << block.shift())
+        };
+        let mut groups = entries.iter().enumerate().peekable();
+        while groups.peek().is_some() {
+            self.write_unused_blocks(|| groups.by_ref().take(GROUPS_PER_FLUSH).try_for_each(write_group))?;
         }
-        Ok(self.device.flush()?)
+        Ok(())
     }
 }

@@ -105,6 +105,10 @@ impl Transaction<'_> {
             let (_, content) = self.modify_dinode(ino)?;
             content[offset as usize..end as usize].copy_from_slice(payload);
         } else {
+            // The content of a system file is metadata.
+            if !dinode.is_stuffed() && end <= dinode.size.get() && !dinode.flags().contains(Flags::SYSTEM) {
+                self.declare_rewrite(ino);
+            }
             self.zero_tail(ino, offset)?;
             self.unstuff(ino)?;
             self.allocate_range(ino, offset..end, Some(payload), dinode.flags().contains(Flags::JDATA))?;
@@ -152,7 +156,8 @@ impl Transaction<'_> {
                         if is_new {
                             self.write_zeroes(whole.start..part.start);
                         }
-                        let source = WriteSource::Payload(from..from + len as usize);
+                        let source =
+                            WriteSource::Payload { range: from..from + len as usize, is_first: is_new };
                         self.queue_write(part.start, source);
                         if is_new {
                             self.write_zeroes(part.end..whole.end);

@@ -55,9 +55,22 @@ impl FileSystem {
     /// Makes all completed operations durable.
     ///
     /// # Errors
-    /// If the file system has withdrawn.
+    /// If the file system has withdrawn. The loss of an overwrite shows in `last_write_failure` instead.
     pub fn sync(&self) -> Result<(), Error> {
         self.commit()
+    }
+
+    /// Like `sync`, for fdatasync(2): the times of overwritten files need not become durable.
+    ///
+    /// # Errors
+    /// The same.
+    pub fn sync_data(&self) -> Result<(), Error> {
+        self.commit_until(|core, log| log.newest_generation().min(core.overwrites.other_changes_in()))
+    }
+
+    /// The number of the last failed flush that may have lost an overwrite of the file, or with `None` of any file.
+    pub fn last_write_failure(&self, ino: Option<u64>) -> Option<u64> {
+        self.core_unchecked().overwrites.last_failure(ino)
     }
 
     /// Whether an operation that has just completed may miss every commit until the whole journal is written in place.
@@ -67,13 +80,22 @@ impl FileSystem {
 
     /// Makes all completed operations durable.
     pub(crate) fn commit(&self) -> Result<(), Error> {
-        let Some(wanted) = self.core()?.log().map(Log::newest_generation) else { return Ok(()) };
+        self.commit_until(|_, log| log.newest_generation())
+    }
+
+    /// Makes a transaction durable, and all file data that has been written in place.
+    fn commit_until(&self, generation: impl FnOnce(&Core, &Log) -> u64) -> Result<(), Error> {
+        let core = self.core()?;
+        let Some(wanted) = core.log().map(|log| generation(&core, log)) else { return Ok(()) };
+        drop(core);
         let flushes: u64 = self.journal_writer.flush_count();
         let mut guard: FlushGuard<'_> = self.journal_writer.lock();
         if guard.is_durable(wanted) {
-            // Another thread committed the transaction. In-place data writes are durable only if a flush has
-            // started since.
-            return if self.journal_writer.flush_count() > flushes { Ok(()) } else { self.flush() };
+            // In-place data writes are durable only if a flush has started since.
+            if self.journal_writer.flush_count() > flushes {
+                return self.check_not_withdrawn();
+            }
+            return self.journal_writer.flush(&*self.device).or_else(|why| self.survive_flush(&guard, &why));
         }
         self.write_transaction(&mut guard, FLUSH_NORMAL)
     }
@@ -83,6 +105,27 @@ impl FileSystem {
         let Some(wanted) = self.core()?.log().map(Log::newest_generation) else { return Ok(()) };
         let mut guard: FlushGuard<'_> = self.journal_writer.lock();
         if guard.is_durable(wanted) { Ok(()) } else { self.write_transaction(&mut guard, FLUSH_NORMAL) }
+    }
+
+    /// Withdraws after a failed flush, unless it can have lost only overwrites. The device reports an error once, and
+    /// for any write, including one that began during the flush.
+    fn survive_flush(&self, guard: &FlushGuard<'_>, why: &io::Error) -> Result<(), Error> {
+        let mut core = self.core()?;
+        if guard.is_durable(core.overwrites.other_changes_in()) && core.record_write_failure() {
+            tracing::error!(%why, "GFS2 may have lost overwrites of file data");
+            return Ok(());
+        }
+        drop(core);
+        Err(self.withdraw(format!("cannot flush the device: {why}")))
+    }
+
+    /// Runs `write`, which writes to blocks that the file system does not use yet, and flushes them. No other flush can
+    /// take their error meanwhile.
+    pub(crate) fn write_unused_blocks(&self, write: impl FnOnce() -> io::Result<()>) -> Result<(), Error> {
+        let _guard = self.journal_writer.lock();
+        let written = write();
+        self.flush()?;
+        Ok(written?)
     }
 
     fn flush(&self) -> Result<(), Error> {

@@ -117,31 +117,24 @@ impl FileSystem {
     /// Writes all of `payload` at `offset`. There are no short writes.
     ///
     /// # Errors
-    /// ENOSPC, EDQUOT, EFBIG or EPERM, in which case nothing was written.
+    /// ENOSPC, EDQUOT, EFBIG or EPERM, in which case nothing was written. After EIO, any part may have been.
     pub fn write(&self, ino: u64, offset: u64, payload: &[u8]) -> Result<(), Error> {
-        if payload.is_empty() {
-            return Ok(());
-        }
-        let _guard = self.lock_blocks_for_write(ino, &self.blocks_of(offset, payload.len()))?;
-        self.write_locked(ino, offset, payload, WriteMode::Cached)
+        self.write_in_mode(ino, offset, payload, WriteMode::Cached)
     }
 
     /// Like `write`, for `O_DIRECT`: data that replaces committed data is on the disk when this returns.
     ///
     /// # Errors
-    /// Also EIO, after which any part may have been written.
+    /// The same.
     pub fn write_directly(&self, ino: u64, offset: u64, payload: &[u8]) -> Result<(), Error> {
+        self.write_in_mode(ino, offset, payload, WriteMode::Direct)
+    }
+
+    fn write_in_mode(&self, ino: u64, offset: u64, payload: &[u8], mode: WriteMode) -> Result<(), Error> {
         if payload.is_empty() {
             return Ok(());
         }
         let _guard = self.lock_blocks_for_write(ino, &self.blocks_of(offset, payload.len()))?;
-        let old = self.run(|tx| tx.plan_read(ino, offset, payload.len()))?;
-        let on_disk =
-            |segment: &ReadSegment| if let ReadSegment::Disk { len, .. } = segment { *len } else { 0 };
-        let mode = match old.iter().map(on_disk).sum::<usize>() == payload.len() {
-            true => WriteMode::DirectOverwrite,
-            false => WriteMode::Direct,
-        };
         self.write_locked(ino, offset, payload, mode)
     }
 
@@ -340,8 +333,10 @@ impl FileSystem {
                 freed => break freed,
             }
         };
+        let forgotten = self.core()?.forget_write_failure(ino);
         drop(guard);
         self.release_iopen(ino)?;
+        forgotten?;
         freed.map(|_| Ok(()))
     }
 }

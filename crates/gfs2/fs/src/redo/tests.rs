@@ -80,6 +80,17 @@ fn completed_writes_are_not_redone() {
 }
 
 #[test]
+fn new_blocks_are_zeroed_unless_their_payload_was_written() {
+    let mut redo = RedoLog::new().unwrap();
+    let write =
+        |offset, is_first| DataWrite { offset, source: WriteSource::Payload { range: 5..9, is_first } };
+    let record = append(&mut redo, 1, 1, &[write(4096, false), write(8192, true)]).unwrap();
+    assert_eq!(redo.records(0).unwrap()[0].steps[1..], [RedoOp::Zeroes { offset: 8192, len: 4 }]);
+    redo.write_marker().mark_written(record).unwrap();
+    assert_eq!(redo.records(0).unwrap()[0].steps.len(), 1);
+}
+
+#[test]
 fn a_torn_record_is_ignored() {
     let mut redo = RedoLog::new().unwrap();
     append(&mut redo, 1, 1, &[]);

@@ -18,8 +18,6 @@ pub(crate) enum WriteMode {
     Cached,
     /// Past the device's page cache.
     Direct,
-    /// The same, and only over data that the file already has, so that a failure exposes nothing.
-    DirectOverwrite,
 }
 
 /// The source of the bytes for a queued write of file data.
@@ -29,7 +27,11 @@ pub(crate) enum WriteSource {
     /// This many zero bytes.
     Zeroes(u64),
     /// A byte range of the data that came with the write request. Referring to it avoids a copy.
-    Payload(Range<usize>),
+    Payload {
+        range: Range<usize>,
+        /// The blocks are new, and hold stale data until this is written.
+        is_first: bool,
+    },
 }
 
 impl DataWrite {
@@ -38,7 +40,7 @@ impl DataWrite {
             + match &self.source {
                 WriteSource::Bytes(bytes) => bytes.len() as u64,
                 WriteSource::Zeroes(len) => *len,
-                WriteSource::Payload(range) => range.len() as u64,
+                WriteSource::Payload { range, .. } => range.len() as u64,
             }
     }
 }
@@ -49,7 +51,9 @@ impl WriteSource {
         match self {
             Self::Bytes(bytes) => Self::Bytes(bytes[start..end].to_vec()),
             Self::Zeroes(_) => Self::Zeroes(part.end - part.start),
-            Self::Payload(range) => Self::Payload(range.start + start..range.start + end),
+            Self::Payload { range, is_first } => {
+                Self::Payload { range: range.start + start..range.start + end, is_first: *is_first }
+            }
         }
     }
 
@@ -57,7 +61,7 @@ impl WriteSource {
         match self {
             Self::Bytes(bytes) => Cow::Borrowed(bytes),
             Self::Zeroes(len) => Cow::Owned(vec![0; *len as usize]),
-            Self::Payload(range) => Cow::Borrowed(&payload[range.clone()]),
+            Self::Payload { range, .. } => Cow::Borrowed(&payload[range.clone()]),
         }
     }
 }

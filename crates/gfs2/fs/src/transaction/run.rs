@@ -48,7 +48,7 @@ impl FileSystem {
             let mut core = self.core()?;
             let is_first = core.log.as_ref().is_some_and(|log| !log.is_dirty());
             match Transaction::attempt(&mut core, payload, &mut operation) {
-                Ok(Completed { value, writes, record }) => {
+                Ok(Completed { value, writes, is_overwrite, record }) => {
                     self.hold_reply_glocks(&mut core);
                     let generation = core.log.as_ref().map_or(0, Log::generation);
                     let (is_due, is_overdue): (bool, bool) = (core.is_due(), core.is_overdue());
@@ -58,7 +58,12 @@ impl FileSystem {
                         // transaction.
                         self.journal_writer.begin_data_writes(generation);
                         drop(core);
-                        let mut written = self.write_data(payload, &writes, mode);
+                        let mut written =
+                            self.write_data(payload, &writes, mode).map_err(|why| match is_overwrite {
+                                true => Error::Disk(why),
+                                // The blocks already belong to the file, and their stale contents must never be exposed.
+                                false => self.withdraw(format!("cannot write file data: {why}")),
+                            });
                         // The operation's other changes stay after a failed overwrite.
                         if let (Ok(()) | Err(Error::Disk(_)), Some((record, log))) = (&written, record) {
                             written = log.mark_written(record).map_err(Error::from).and(written);
@@ -184,17 +189,17 @@ impl FileSystem {
         Ok(())
     }
 
-    fn write_data(&self, payload: &[u8], writes: &[DataWrite], mode: WriteMode) -> Result<(), Error> {
+    fn write_data(&self, payload: &[u8], writes: &[DataWrite], mode: WriteMode) -> io::Result<()> {
         let write = |bytes: &[u8], offset| match mode {
             WriteMode::Cached => self.device.write_at(bytes, offset),
-            WriteMode::Direct | WriteMode::DirectOverwrite => self.device.write_through(bytes, offset),
+            WriteMode::Direct => self.device.write_through(bytes, offset),
         };
         let is_within_a_block = |offset: u64| !offset.is_multiple_of(self.geometry.block.bytes() as u64);
         // Merge the parts of a new block into one write, so that the device gets whole blocks.
         let parts =
             |one: &DataWrite, next: &DataWrite| one.end() == next.offset && is_within_a_block(next.offset);
         for run in writes.chunk_by(parts) {
-            let written = match run {
+            match run {
                 [DataWrite { offset, source: WriteSource::Zeroes(len) }] => {
                     self.write_zeroes(*offset..offset + len)
                 }
@@ -203,12 +208,7 @@ impl FileSystem {
                     let bytes: Vec<_> = parts.iter().map(|part| part.source.bytes(payload)).collect();
                     write(&bytes.concat(), parts[0].offset)
                 }
-            };
-            written.map_err(|why| match mode {
-                WriteMode::DirectOverwrite => Error::Disk(why),
-                // The blocks already belong to the file, and their stale contents must never be exposed.
-                _ => self.withdraw(format!("cannot write file data: {why}")),
-            })?;
+            }?;
         }
         Ok(())
     }

@@ -13,6 +13,7 @@ use super::budget::Budget;
 use super::cache::{Block, BufferCache, BufferState};
 use super::dirty_data::DirtyData;
 use super::gate::{Closure, WriteGate};
+use super::overwrites::Overwrites;
 use crate::glock::name::{LockKind, LockName};
 use crate::glock::table::GlockTable;
 use crate::journal::log::{Batch, Log};
@@ -52,6 +53,7 @@ pub(crate) struct Core {
     pub rgrps: ResourceGroups,
     pub quotas: Quotas,
     pub statfs: Statfs,
+    pub overwrites: Overwrites,
     pub system_inodes: SystemInodes,
     /// This node's glocks. `None` on a single-node mount.
     pub glocks: Option<GlockTable>,
@@ -88,6 +90,7 @@ impl Core {
             rgrps: ResourceGroups::default(),
             quotas: Quotas::default(),
             statfs: Statfs::default(),
+            overwrites: Overwrites::default(),
             system_inodes: SystemInodes::default(),
             glocks: None,
             root: 0,
@@ -118,8 +121,22 @@ impl Core {
         if redo.is_frozen()? {
             self.gate.close(Closure::Freeze);
         }
+        self.overwrites.inherit(&redo.write_failures()?);
         self.redo = Some(redo);
         Ok(())
+    }
+
+    /// Charges a failed flush to the overwritten files. Returns false if that cannot be remembered.
+    pub fn record_write_failure(&mut self) -> bool {
+        self.overwrites.record_failure() && self.save_write_failures().is_ok()
+    }
+
+    pub fn forget_write_failure(&mut self, ino: u64) -> io::Result<()> {
+        if self.overwrites.forget(ino) { self.save_write_failures() } else { Ok(()) }
+    }
+
+    fn save_write_failures(&self) -> io::Result<()> {
+        self.redo.as_ref().map_or(Ok(()), |redo| redo.set_write_failures(&self.overwrites.failures()))
     }
 
     /// Records in the redo log whether the file system is frozen, so that a restarted mount daemon keeps it
@@ -240,6 +257,7 @@ impl Core {
             log.end_commit(batch, is_clean);
         }
         self.dirty_data.end_commit(batch.generation);
+        self.overwrites.end_commit(batch.generation);
         for (addr, committed) in batch.metadata() {
             let Some(buffer) = self.cache.peek(*addr) else { continue };
             if buffer.committed.take().is_some() {

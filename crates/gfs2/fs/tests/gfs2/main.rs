@@ -3,6 +3,7 @@
 mod block_reuse;
 mod crash;
 mod disk;
+mod disk_errors;
 mod freed_space;
 mod grow;
 mod images;

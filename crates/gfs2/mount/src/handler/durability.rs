@@ -1,18 +1,65 @@
-//! Decides which changes are committed before their reply. The kernel sends no FSYNC for metadata, nor after a write
-//! that bypasses its page cache.
+//! Answers FSYNC and SYNCFS, and decides which changes are committed before their reply. The kernel sends no FSYNC for
+//! metadata, nor after a write that bypasses its page cache.
 
-use fuse::abi::WriteIn;
-use fuse::{MountFlags, Operation, Request};
+use std::sync::atomic::Ordering::Relaxed;
+
+use fuse::abi::{FSYNC_FDATASYNC, FsyncIn, WriteIn};
+use fuse::{Errno, MountFlags, Operation, Request};
 use gfs2_fs::{Attributes, Error, Flags};
 
 use super::Handler;
+use super::mapped::OPENED_APPEND_ONLY;
 use super::write::is_writeback;
+use crate::caller::{Caller, uptime_ns};
+use crate::write_errors::Observer;
+
+/// Earlier releases gave all open files of a single-node mount a handle below this.
+pub(super) const UNIQUE_HANDLE_MIN: u64 = 2;
 
 impl Handler {
+    pub(super) fn sync_file(&self, ino: u64, args: &FsyncIn) -> Result<(), Error> {
+        if args.fsync_flags & FSYNC_FDATASYNC == 0 { self.fs.sync() } else { self.fs.sync_data() }?;
+        self.check_file(ino, args.fh)
+    }
+
+    pub(super) fn sync_all(&self, caller: Caller) -> Result<(), Error> {
+        self.fs.sync()?;
+        // sync(2) and a remount would discard the error.
+        let Some(failure) = self.fs.last_write_failure(None).filter(|_| caller.may_be_in_syncfs()) else {
+            return Ok(());
+        };
+        let (id, since) = caller.process().unzip();
+        let observer = Observer { id, since: since.unwrap_or(0), now: uptime_ns() };
+        self.report(None, failure, observer)
+    }
+
+    /// Fails if the disk has lost an overwrite of the file, and this open file has yet to learn that.
+    fn check_file(&self, ino: u64, handle: u64) -> Result<(), Error> {
+        let Some(failure) = self.fs.last_write_failure(Some(ino)) else { return Ok(()) };
+        let (since, now) = (handle & !OPENED_APPEND_ONLY, self.next_file_handle.load(Relaxed));
+        self.report(
+            Some(ino),
+            failure,
+            Observer { id: (since >= UNIQUE_HANDLE_MIN).then_some(since), since, now },
+        )
+    }
+
+    fn report(&self, ino: Option<u64>, failure: u64, observer: Observer) -> Result<(), Error> {
+        if self.write_errors.is_news(ino, failure, observer) {
+            Err(Error::Refused(Errno::IO))
+        } else {
+            Ok(())
+        }
+    }
+
     /// The kernel marks a synchronous write with `O_DSYNC`, also for `O_SYNC`, `RWF_DSYNC` and `-o sync`.
     pub(super) fn sync_write(&self, inode: &Attributes, write: &WriteIn) -> Result<(), Error> {
         let is_synchronous = write.flags & libc::O_DSYNC as u32 != 0 || inode.flags.contains(Flags::SYNC);
-        self.sync_if(is_synchronous && !is_writeback(write))
+        if is_synchronous && !is_writeback(write) {
+            self.fs.sync().and_then(|()| self.check_file(inode.ino, write.fh))
+        } else {
+            self.sync_if(false)
+        }
     }
 
     /// Ends a change of an inode's size, blocks, attributes or flags.

@@ -62,10 +62,10 @@ impl Handler {
         let (ino, access) = (inode.ino, access_mode(flags));
         let is_direct = flags as i32 & libc::O_DIRECT != 0;
         let mark = if inode.flags.contains(Flags::APPEND_ONLY) { OPENED_APPEND_ONLY } else { 0 };
+        let open_file = self.next_file_handle.fetch_add(1, Relaxed) | mark;
         let mut opened = match (&self.shared, &self.low_space) {
             (_, Some(low_space)) => return Ok(low_space.open(&self.fs, access != libc::O_RDONLY)),
             (Some(shared), None) => {
-                let open_file = self.next_file_handle.fetch_add(1, Relaxed) | mark;
                 if access == libc::O_RDWR {
                     self.fs.add_mapping(ino).map_err(errno_of)?;
                     shared.handover.set(HandoverKey::Mapping { ino, open_file }, 0);
@@ -80,7 +80,7 @@ impl Handler {
                 // The kernel would otherwise send the parts of a large direct append in any order.
                 let in_order = if is_direct && is_protected(inode) { FOPEN_DIRECT_IO } else { 0 };
                 let open_flags = FOPEN_KEEP_CACHE | FOPEN_NOFLUSH | in_order;
-                OpenOut { open_flags, fh: mark, ..OpenOut::default() }
+                OpenOut { open_flags, fh: open_file, ..OpenOut::default() }
             }
         };
         if access == libc::O_RDWR && self.mappings.opened(inode, caller.is_hidden()) {

@@ -124,12 +124,13 @@ impl Handler {
         Ok(())
     }
 
-    /// Lets stores to mapped pages have their blocks while other nodes have not yet taken them. Call it periodically.
+    /// Lets stores to mapped pages have their blocks while other nodes have not yet taken them, and drops the holes
+    /// that were cached without room for them, so that a later store must ask. Call it periodically.
     pub fn write_back_if_space_is_short(&self) {
         let is_short = |statistics: Statistics| {
             statistics.free * u64::from(statistics.block_bytes) < self.room_needed(0)
         };
-        if self.is_shared && self.mappings.hole_bytes() > 0 && self.fs.statfs().is_ok_and(is_short) {
+        if self.mappings.hole_bytes() > 0 && self.fs.statfs().is_ok_and(is_short) {
             self.write_back(self.mappings.all_listed_holes(0, &(0..0)));
         }
     }
