@@ -9,16 +9,18 @@ use std::sync::Arc;
 use gluster_erasure::CHUNK_BYTES;
 use gluster_format::Gfid;
 use gluster_format::dict::Dict;
-use gluster_format::fop::{ANONYMOUS_FD, Discard, FTruncate, Fallocate, Request, Truncate, ZeroFill};
+use gluster_format::fop::{
+    ANONYMOUS_FD, Discard, FTruncate, Fallocate, PrePost, Reply, Request, Truncate, ZeroFill,
+};
 use gluster_format::rpc::Caller;
 
 use super::DisperseSet;
-use super::answers::Answers;
+use super::answers::{Answers, encode};
 use super::claims::CONTENTS;
 use super::eager_lock::{Access, Joined};
 use super::fragment::{SIZE, counters};
 use super::journal::{EXTENT_STRIPES_MAX, Extent};
-use super::target::Target;
+use super::target::{Target, internal};
 use super::transaction::{Change, Transaction};
 use super::write::Writer;
 use crate::Errno;
@@ -176,8 +178,7 @@ impl DisperseSet {
         self.sized_reply(&reply?, 0, [old, transaction.size()])
     }
 
-    /// Zeroes a range and leaves it allocated. The first allocation fails before any data has changed, and its reply
-    /// has the file's net growth.
+    /// Zeroes a range and leaves it allocated. The first allocation fails before any data has changed.
     pub(super) async fn zero_fill(
         self: &Arc<Self>,
         caller: &Caller<'_>,
@@ -185,10 +186,15 @@ impl DisperseSet {
     ) -> Result<RawReply, Errno> {
         let &ZeroFill { gfid, fd, offset, size, .. } = fill;
         let allocate = Fallocate { gfid, fd, flags: 0, offset, size, xdata: fill.xdata.clone() };
-        let reply = self.fallocate(caller, &allocate).await?;
+        let first = self.fallocate(caller, &allocate).await?;
         self.discard(caller, &Discard { gfid, fd, offset, size, ..Discard::default() }).await?;
-        self.fallocate(caller, &Fallocate { flags: FALLOC_FL_KEEP_SIZE, ..allocate }).await?;
-        Ok(reply)
+        // This takes only the space that has just been freed.
+        let again = Fallocate { flags: FALLOC_FL_KEEP_SIZE, xdata: internal(), ..allocate };
+        let last = self.fallocate(caller, &again).await?;
+        // The first reply has the file's net growth, but only the last shows a migration that has begun meanwhile.
+        let (mut reply, _) = first.decode::<Reply<'_, PrePost>>()?;
+        reply.body.post.mode = last.decode::<Reply<'_, PrePost>>()?.0.body.post.mode;
+        Ok(encode(&reply))
     }
 
     /// Punches a hole. The stripes at its edges are overwritten with zeros instead.

@@ -18,7 +18,7 @@ use super::open_files::OpenFile;
 const ADD_ARRAY64: u32 = 1;
 
 /// The xdata that exempts a request from a brick's reserve of free space.
-fn internal() -> Dict<'static> {
+pub(super) fn internal() -> Dict<'static> {
     Dict::from_iter([(&b"glusterfs-internal-fop"[..], Value::text("yes"))])
 }
 
