@@ -57,8 +57,10 @@ impl Handler {
     }
 
     /// Closes the gate, waits up to `timeout` for the running requests, and sends what the graph still owes the bricks.
-    /// That may need a lock of a frozen client, so requests continue if it takes long.
+    /// That may need a lock of a frozen client, so requests continue if it takes long. Each attempt has twice the time,
+    /// or else slow bricks could prevent the pause forever.
     async fn come_to_rest(&self, timeout: Duration) -> Option<RwLockWriteGuard<'_, ()>> {
+        let mut patience = DRAIN_TIMEOUT;
         loop {
             self.gate.close().await;
             let drained = self.drain(self.connections.sleep(timeout)).await;
@@ -66,12 +68,13 @@ impl Handler {
                 self.volume().await.quiesce().await;
                 self.connections.flush_deferred().await;
             });
-            if within(self.connections.sleep(DRAIN_TIMEOUT), &mut quiesce).await.is_some() {
+            if within(self.connections.sleep(patience), &mut quiesce).await.is_some() {
                 return drained;
             }
             drop(drained);
             self.gate.open();
             quiesce.await;
+            patience = patience.saturating_mul(2);
         }
     }
 
