@@ -16,13 +16,15 @@ use gluster_format::rpc::Caller;
 use crate::deferral::{ALL, Deferral};
 use crate::quick_read::QuickRead;
 use crate::shard::{SHARD_DIRECTORY, ShardedFile, Sharding};
-use crate::volume::DataTarget;
+use crate::volume::{ChangeOptions, DataChange, DataTarget};
 use crate::write_behind::{BufferStore, WriteBehind};
 use crate::{
     Allocation, DirEntry, DirStream, Errno, Graph, Handle, Inode, ReadBytes, SetAttributes, Spawner,
     TranslatorState, Volume,
 };
 use buffering::Exclusion;
+
+const O_WRONLY: u32 = 1;
 
 /// Setting this xattr on a directory removes it with everything below it.
 const REMOVE_TREE: &[u8] = b"glusterfs.dht.nuke";
@@ -252,6 +254,42 @@ impl FileSystem {
         }
     }
 
+    /// Like `write`, but without the alignment that `O_DIRECT` requires of `handle`.
+    ///
+    /// # Errors
+    /// Those of [`Self::write`].
+    pub async fn write_unaligned(
+        &self,
+        caller: &Caller<'_>,
+        handle: &Handle,
+        offset: u64,
+        bytes: &[u8],
+    ) -> Result<Iatt, Errno> {
+        handle.writer.check_write()?;
+        self.volume.check_locks(handle).await?;
+        if let Ok(ordinary) = self.open(caller, Arc::clone(&handle.inode), O_WRONLY).await {
+            let written = self.write(caller, &ordinary, offset, bytes).await;
+            self.release(&ordinary).await;
+            return written;
+        }
+        // The file may be deleted, or the caller squashed. Anonymous descriptors are only the second choice, because
+        // bricks refuse them once their reserve is reached.
+        let _exclusion: Exclusion<'_> = self.exclude(handle.inode.gfid).await;
+        let target = (&handle.inode, None);
+        let written = match self.file(target).await? {
+            Some(file) => Box::pin(file.write(caller, offset, bytes)).await,
+            None => {
+                let change = DataChange::Write { offset, bytes };
+                self.volume
+                    .change_data(caller, target, change, ChangeOptions::default())
+                    .await
+                    .map(|it| it.post)
+            }
+        };
+        self.release_eager_lock(handle).await;
+        written
+    }
+
     /// Completes an append that a dead process had begun. Returns false if it has had no effect.
     ///
     /// # Errors
@@ -348,10 +386,16 @@ impl FileSystem {
         self.volume.release_eager_locks().await;
     }
 
-    /// Gives the volume what GlusterFS's client needs to read a file. Call it before each write.
-    pub async fn prepare_write(&self) {
-        if let Some(sharding) = &self.sharding {
-            Box::pin(sharding.ensure_directory()).await;
+    /// Gives the volume what GlusterFS's client needs to read the file. Call it before each write.
+    ///
+    /// # Errors
+    /// If the file is sharded, and `/.shard` is missing and cannot be created.
+    pub async fn prepare_write(&self, handle: &Handle) -> Result<(), Errno> {
+        let Some(sharding) = &self.sharding else { return Ok(()) };
+        match Box::pin(sharding.ensure_directory()).await {
+            Err(errno) if self.open_file(handle).await?.is_some() => Err(errno),
+            // The file is older than the volume's sharding.
+            _ => Ok(()),
         }
     }
 

@@ -120,9 +120,9 @@ impl Sharding {
     }
 
     /// Creates `/.shard` unless it is known to exist. Without it, GlusterFS's client reads even the first block of a
-    /// file as zeros. After a failure the next call tries again.
-    pub async fn ensure_directory(&self) {
-        let _ = self.directory(SHARD_DIRECTORY, true).await;
+    /// file as zeros.
+    pub async fn ensure_directory(&self) -> Result<(), Errno> {
+        self.directory(SHARD_DIRECTORY, true).await.map(drop)
     }
 
     fn keep_directory(&self, key: Gfid, directory: Arc<Inode>) -> Arc<Inode> {

@@ -24,25 +24,6 @@ const FALLOC_ZERO_RANGE: u32 = 16;
 const SEEK_DATA: u32 = 3;
 const SEEK_HOLE: u32 = 4;
 
-/// Writes mapped pages of a file that is open with `O_DIRECT`. The kernel cuts the last one off at the end of the file,
-/// which the bricks would refuse as unaligned, so that goes through an ordinary descriptor.
-async fn write_back_directly(
-    caller: &Caller<'_>,
-    volume: &FileSystem,
-    handle: &Handle,
-    offset: u64,
-    bytes: &[u8],
-) -> Result<Iatt, gluster_client::Errno> {
-    if !bytes.len().is_multiple_of(rustix::param::page_size())
-        && let Ok(ordinary) = volume.open(caller, Arc::clone(&handle.inode), libc::O_WRONLY as u32).await
-    {
-        let written = volume.write(caller, &ordinary, offset, bytes).await;
-        volume.release(&ordinary).await;
-        return written;
-    }
-    volume.write(caller, handle, offset, bytes).await
-}
-
 impl Handler {
     pub(super) fn open_file(
         &self,
@@ -137,16 +118,18 @@ impl Handler {
             }
             Operation::Write(write, bytes) => {
                 let file = self.file(write.fh).await?;
-                file.volume.prepare_write().await;
+                file.volume.prepare_write(&file.handle).await.map_err(to_fuse_errno)?;
+                // The kernel cuts the last mapped page off at the end of the file.
+                let is_cut_off = write.write_flags & WRITE_CACHE != 0
+                    && !bytes.len().is_multiple_of(rustix::param::page_size());
                 // The request has the flags that fcntl(2) and pwritev2(2) have added.
-                let written: Result<Iatt, gluster_client::Errno> =
-                    if write.write_flags & WRITE_CACHE != 0 && file.handle.is_direct() {
-                        write_back_directly(caller, &file.volume, &file.handle, write.offset, bytes).await
-                    } else if write.flags & (libc::O_DIRECT | libc::O_DSYNC) as u32 == 0 {
-                        file.volume.write_buffered(caller, &file.handle, write.offset, bytes).await
-                    } else {
-                        file.volume.write(caller, &file.handle, write.offset, bytes).await
-                    };
+                let written: Result<Iatt, gluster_client::Errno> = if is_cut_off && file.handle.is_direct() {
+                    Box::pin(file.volume.write_unaligned(caller, &file.handle, write.offset, bytes)).await
+                } else if write.flags & (libc::O_DIRECT | libc::O_DSYNC) as u32 == 0 {
+                    file.volume.write_buffered(caller, &file.handle, write.offset, bytes).await
+                } else {
+                    file.volume.write(caller, &file.handle, write.offset, bytes).await
+                };
                 let found: Iatt = written.map_err(to_fuse_errno)?;
                 if write.write_flags & WRITE_KILL_SUIDGID != 0 {
                     let mode = found.mode;

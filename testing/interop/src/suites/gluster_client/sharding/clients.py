@@ -75,8 +75,11 @@ def mapped_and_direct():
     with mmap.mmap(file, 0) as pages:
         pages[:] = pattern(5000)
         pages.flush()
+        assert_same(read_by_real('f'), pattern(5000))
+        os.unlink(os.readlink(f'/proc/self/fd/{file}'))
+        pages[-1] = 1
+        pages.flush()
     os.close(file)
-    assert_same(read_by_real('f'), pattern(5000))
 
 def switched_on():
     """Each file keeps the block size, or the lack of one, with which it was created."""
