@@ -89,6 +89,9 @@ pub struct InteropOptions {
     /// For the suite `fstests`: do not start the original; use its recorded results
     #[arg(long, requires = "built")]
     no_original: bool,
+    /// For the suite `fstests`: let tests empty this machine's caches, so that they need no guest
+    #[arg(long, requires = "built")]
+    drop_host_caches: bool,
     /// For the suite `fstests`: the time limit of each test [default: 900]
     #[arg(long, value_name = "SECONDS", requires = "built")]
     time_limit: Option<u64>,
@@ -184,6 +187,7 @@ fn scenarios(workspace: &Workspace, name: Option<&str>, options: &InteropOptions
         interop.arg("--built").arg(tree);
         interop
             .args(options.resume.then_some("--resume"))
+            .args(options.drop_host_caches.then_some("--drop-host-caches"))
             .args(options.no_original.then_some("--no-original"));
         interop.args(options.time_limit.map(|seconds| format!("--time-limit={seconds}")));
     }

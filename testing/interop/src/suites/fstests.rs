@@ -21,7 +21,7 @@ use crate::qemu;
 use crate::scenario::{Need, Selection};
 use crate::uml::Segment;
 
-use catalog::Test;
+use catalog::{HostCaches, Test};
 use records::Records;
 use runner::Runner;
 use server::Stage;
@@ -57,6 +57,9 @@ pub struct Options {
     /// For `fstests`: do not start the original; use its recorded results
     #[arg(long, requires = "built")]
     no_original: bool,
+    /// For `fstests`: let tests empty this machine's caches, so that they need no guest
+    #[arg(long, requires = "built")]
+    drop_host_caches: bool,
     /// For `fstests`: the time limit of each test [default: 900]
     #[arg(long, value_name = "SECONDS", requires = "built")]
     time_limit: Option<u64>,
@@ -66,7 +69,8 @@ pub struct Options {
 pub fn run(selection: &Selection) -> anyhow::Result<bool> {
     let options = &selection.fstests;
     let tree = options.built.as_deref().context("name a tree of fstests that you have built: --built DIR")?;
-    let tests = catalog::quick_tests(tree)?;
+    let caches = if options.drop_host_caches { HostCaches::Dropped } else { HostCaches::Kept };
+    let tests = catalog::quick_tests(tree, caches)?;
     let cases =
         TARGETS.iter().flat_map(|target| tests.iter().map(move |test| (target.case(test), target, test)));
     let cases = cases.filter(|(_, target, test)| !selection.quick || target.is_quick(test));
@@ -88,7 +92,7 @@ pub fn run(selection: &Selection) -> anyhow::Result<bool> {
     {
         qemu::install()?;
     }
-    let stage = Stage::new(Segment::enter()?, tree)?;
+    let stage = Stage::new(Segment::enter()?, tree, caches)?;
     let directory = std::env::temp_dir().join("lockstep-fstests");
     let time_limit = Duration::from_secs(options.time_limit.unwrap_or(DEFAULT_TIME_LIMIT_S));
     let mut totals = Totals::default();

@@ -7,8 +7,6 @@ use anyhow::{Context, ensure};
 
 /// Texts by which a test shows that it uses state of the whole kernel, or does what a container may not.
 const KERNEL_STATE: &[&str] = &[
-    "drop_caches",
-    "open_by_handle",
     "sysctl",
     "/proc/locks",
     "ulimit -f",
@@ -20,6 +18,9 @@ const KERNEL_STATE: &[&str] = &[
     "_require_loop",
     "_require_scsi_debug",
 ];
+
+/// Texts by which a test shows that it empties the kernel's caches, which slows a host but changes nothing.
+const DROPS_CACHES: &[&str] = &["drop_caches", "open_by_handle"];
 
 /// Texts by which a test shows that it stacks device-mapper on the scratch device.
 const DEVICE_MAPPER: &[&str] = &["_require_dm_target", "_require_log_writes"];
@@ -52,15 +53,24 @@ pub struct Test {
     pub is_stress: bool,
 }
 
+/// Whether tests in a container may empty the host's caches.
+#[derive(Clone, Copy, Eq, PartialEq)]
+pub enum HostCaches {
+    Kept,
+    Dropped,
+}
+
 impl Test {
     /// Classifies a test by its script.
-    pub fn new(number: &str, script: &str) -> Self {
-        let code = script.lines().filter(|line| !line.trim_start().starts_with('#'));
+    pub fn new(number: &str, script: &str, caches: HostCaches) -> Self {
+        let is_allowed =
+            |line: &str| caches == HostCaches::Dropped && DROPS_CACHES.iter().any(|text| line.contains(text));
+        let code = script.lines().filter(|line| !line.trim_start().starts_with('#') && !is_allowed(line));
         let mentions = |texts: &[&str]| code.clone().any(|line| texts.iter().any(|text| line.contains(text)));
         let runs = !mentions(ABSENT_FEATURES);
         Self {
             number: number.to_owned(),
-            uses_kernel_state: runs && mentions(KERNEL_STATE),
+            uses_kernel_state: runs && (mentions(KERNEL_STATE) || mentions(DROPS_CACHES)),
             uses_device_mapper: runs && mentions(DEVICE_MAPPER),
             needs_block_device: mentions(BLOCK_DEVICE) || mentions(DEVICE_MAPPER),
             is_stress: runs && mentions(STRESS),
@@ -74,7 +84,7 @@ impl Test {
 }
 
 /// Reads the group from a built tree.
-pub fn quick_tests(tree: &Path) -> anyhow::Result<Vec<Test>> {
+pub fn quick_tests(tree: &Path, caches: HostCaches) -> anyhow::Result<Vec<Test>> {
     for file in ["check", "ltp/fsstress", "tests/generic/group.list"] {
         ensure!(
             tree.join(file).is_file(),
@@ -93,5 +103,5 @@ pub fn quick_tests(tree: &Path) -> anyhow::Result<Vec<Test>> {
         let number = words.next().filter(|word| word.bytes().all(|byte| byte.is_ascii_digit()))?;
         words.any(|group| group == "quick").then_some(number)
     });
-    members.map(|number| Ok(Test::new(number, &read(number)?))).collect()
+    members.map(|number| Ok(Test::new(number, &read(number)?, caches))).collect()
 }

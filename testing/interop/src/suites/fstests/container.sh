@@ -1,5 +1,6 @@
 # Sets up a server for fstests on the host's kernel. $1: the stage, which holds the suite and the shared directory.
-stage=$1
+# $2: `dropped` if tests may empty the host's caches.
+stage=$1 caches=$2
 hostname server
 ip link set lo up
 ip link add eth0 type veth peer name eth1
@@ -20,6 +21,7 @@ mount -t tmpfs tmp $root/tmp
 cp -a /dev/{null,zero,full,random,urandom,tty,fuse} $root/dev
 mount -t proc proc $root/proc
 mount --bind -o ro $root/proc/sys $root/proc/sys
+[ "$caches" != dropped ] || mount --bind /proc/sys/vm/drop_caches $root/proc/sys/vm/drop_caches
 mount -t sysfs -o ro sysfs $root/sys
 
 # A loop device that is detached while it is open lasts until it is closed, here by the end of init.

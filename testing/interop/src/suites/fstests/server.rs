@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 
+use super::catalog::HostCaches;
 use super::target::{Implementation, Kernel, Product, Target};
 use super::transcript::END;
 use crate::container::Container;
@@ -28,10 +29,11 @@ pub struct Stage {
     segment: Segment,
     /// The user's tree. Unlike the copy, it gains no files while tests run.
     tree: PathBuf,
+    caches: HostCaches,
 }
 
 impl Stage {
-    pub fn new(segment: Segment, tree: &Path) -> anyhow::Result<Self> {
+    pub fn new(segment: Segment, tree: &Path, caches: HostCaches) -> anyhow::Result<Self> {
         fs::create_dir_all(STAGE)?;
         output(&mut words(&format!("mount -t tmpfs -o mode=755 stage {STAGE}")))?;
         let stage = Path::new(STAGE);
@@ -42,7 +44,7 @@ impl Stage {
         fs::copy(&program, stage.join("lockstep"))
             .with_context(|| format!("cannot copy {}", program.display()))?;
         fs::write(stage.join("check.sh"), include_str!("check.sh"))?;
-        Ok(Self { segment, tree: tree.to_owned() })
+        Ok(Self { segment, tree: tree.to_owned(), caches })
     }
 
     /// A name for the results of an implementation, which changes with its program and with the tests.
@@ -77,7 +79,8 @@ impl Stage {
         );
         let (finished, host) = match kernel {
             Kernel::Host => {
-                let container = Container::start(include_str!("container.sh"), &[STAGE])?;
+                let caches = if self.caches == HostCaches::Dropped { "dropped" } else { "kept" };
+                let container = Container::start(include_str!("container.sh"), &[STAGE, caches])?;
                 (
                     container.finish(&format!("exec >&- 2>&-; {check}"), SCRIPT_TIME_MAX, &[])?,
                     Host::Container(container),

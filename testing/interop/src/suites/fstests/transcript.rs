@@ -75,22 +75,24 @@ pub fn progress<'a>(transcript: &'a str, test: &Test) -> Progress<'a> {
 
 #[cfg(test)]
 mod tests {
+    use super::super::catalog::HostCaches;
     use super::{END, Outcome, Progress, Test, progress};
 
     #[test]
     fn only_a_finished_report_with_a_duration_is_a_pass() {
         let transcript = "FSTYP -- gfs2\n\ngeneric/001    3s\ngeneric/002   [not run] no reflink\n\
             generic/003   - output mismatch\n    +slept 3s\ngeneric/004   [failed, exit status 1]\ngeneric/005   ";
-        let outcome = |transcript: &str, number| match progress(transcript, &Test::new(number, "")) {
-            Progress::Finished(report) => Some(Outcome::read(report)),
-            _ => None,
-        };
+        let outcome =
+            |transcript: &str, number| match progress(transcript, &Test::new(number, "", HostCaches::Kept)) {
+                Progress::Finished(report) => Some(Outcome::read(report)),
+                _ => None,
+            };
         assert_eq!(outcome(transcript, "001"), Some(Outcome::Passed));
         assert_eq!(outcome(transcript, "002"), Some(Outcome::Declined("no reflink".to_owned())));
         assert!(matches!(outcome(transcript, "003"), Some(Outcome::Failed(_))));
         assert!(matches!(outcome(transcript, "004"), Some(Outcome::Failed(_))));
         assert_eq!(outcome(transcript, "005"), None);
         assert!(matches!(outcome(&format!("{transcript}{END}\n"), "005"), Some(Outcome::Failed(_))));
-        assert_eq!(progress(transcript, &Test::new("006", "")), Progress::NotStarted);
+        assert_eq!(progress(transcript, &Test::new("006", "", HostCaches::Kept)), Progress::NotStarted);
     }
 }

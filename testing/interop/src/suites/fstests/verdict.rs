@@ -100,6 +100,7 @@ impl fmt::Display for Totals {
 
 #[cfg(test)]
 mod tests {
+    use super::super::catalog::HostCaches;
     use super::super::target::TARGETS;
     use super::super::transcript::TIMED_OUT;
     use super::{Outcome, Records, Test, Verdict};
@@ -110,6 +111,7 @@ mod tests {
         let open = |name| Records::open(directory.path().join(name)).unwrap();
         let declined = |reason: &str| Outcome::Declined(reason.to_owned());
         let failed = || Outcome::Failed("broken".to_owned());
+        let test = |number| Test::new(number, "", HostCaches::Kept);
         let rows = [
             ("901", "1s", None, Verdict::Passed),
             ("902", "broken", Some("1s"), Verdict::Failed(failed())),
@@ -122,13 +124,13 @@ mod tests {
             ("909", "[not run] b", None, Verdict::Unjudged(declined("b"))),
         ];
         for (number, ours, original, _) in &rows {
-            open("ours").add(&Test::new(number, ""), ours).unwrap();
+            open("ours").add(&test(*number), ours).unwrap();
             if let Some(original) = original {
-                open("original").add(&Test::new(number, ""), original).unwrap();
+                open("original").add(&test(*number), original).unwrap();
             }
         }
         for (number, _, _, expected) in rows {
-            let verdict = Verdict::of(&TARGETS[0], &Test::new(number, ""), &open("ours"), &open("original"));
+            let verdict = Verdict::of(&TARGETS[0], &test(number), &open("ours"), &open("original"));
             assert_eq!(verdict, expected, "{number}");
         }
     }
