@@ -52,6 +52,12 @@ pub enum Seen {
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct CallId(usize);
 
+impl CallId {
+    pub fn is_odd(self) -> bool {
+        self.0 % 2 == 1
+    }
+}
+
 #[derive(Debug)]
 struct Call {
     mount: usize,

@@ -23,7 +23,7 @@ const KERNEL_STATE: &[&str] = &[
 const DROPS_CACHES: &[&str] = &["drop_caches", "open_by_handle"];
 
 /// Texts by which a test shows that it stacks device-mapper on the scratch device.
-const DEVICE_MAPPER: &[&str] = &["_require_dm_target", "_require_log_writes"];
+const DEVICE_MAPPER: &[&str] = &["_require_dm_target", "_require_dmhugedisk", "_require_log_writes"];
 
 /// Requirements that neither GFS2 nor GlusterFS meets. A test with one of them declines before it uses the kernel.
 const ABSENT_FEATURES: &[&str] = &[
