@@ -161,11 +161,10 @@ impl FileDevice {
         Ok((Buffer::new(all), start, within))
     }
 
-    /// Selects the direct descriptor for large aligned transfers and the buffered one otherwise. The kernel
-    /// keeps the two coherent.
-    fn file_for(&self, bytes: &[u8], offset: u64) -> &File {
+    /// The direct descriptor, if a transfer is large and aligned. The kernel keeps it coherent with the buffered one.
+    fn direct_for(&self, bytes: &[u8], offset: u64) -> Option<&File> {
         let is_direct: bool = bytes.len() >= DIRECT_BYTES_MIN && is_aligned(bytes, offset, ALIGNMENT_BYTES);
-        self.direct.as_ref().filter(|_| is_direct).unwrap_or(&self.file)
+        self.direct.as_ref().filter(|_| is_direct)
     }
 
     /// Writes through the page cache, where another thread may be writing the rest of the page, and waits for the disk.
@@ -283,7 +282,7 @@ impl Device for FileDevice {
             into.copy_from_slice(&sectors[within..within + into.len()]);
             return Ok(());
         }
-        self.file_for(into, offset).read_exact_at(into, offset)
+        self.direct_for(into, offset).unwrap_or(&self.file).read_exact_at(into, offset)
     }
 
     fn write_at(&self, from: &[u8], offset: u64) -> io::Result<()> {
@@ -299,7 +298,11 @@ impl Device for FileDevice {
             sectors[within..within + from.len()].copy_from_slice(from);
             return direct.write_all_at(&sectors, start);
         }
-        self.file_for(from, offset).write_all_at(from, offset)
+        match self.direct_for(from, offset) {
+            Some(direct) if direct.write_all_at(from, offset).is_ok() => Ok(()),
+            // The page cache tries again, and `flush` reports a failure as for a small write.
+            _ => self.file.write_all_at(from, offset),
+        }
     }
 
     fn write_through(&self, from: &[u8], offset: u64) -> io::Result<()> {
@@ -339,5 +342,22 @@ impl Device for FileDevice {
         }
         // This is only a hint, so errors are ignored.
         let _ = rustix::fs::fadvise(&self.file, offset, std::num::NonZeroU64::new(len), Advice::WillNeed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_large_write_that_fails_goes_through_the_page_cache() {
+        let image = tempfile::NamedTempFile::new().unwrap();
+        let read_only = File::open(image.path()).unwrap();
+        let device = FileDevice { direct: Some(read_only), ..FileDevice::open(image.path(), true).unwrap() };
+        let mut bytes = Buffer::new(DIRECT_BYTES_MIN);
+        bytes.fill(7);
+        assert!(device.direct_for(&bytes, 0).is_some());
+        device.write_at(&bytes, 0).unwrap();
+        assert_eq!(std::fs::read(image.path()).unwrap(), &bytes[..]);
     }
 }
