@@ -35,8 +35,8 @@ struct Completed<T> {
     value: T,
     /// File data that must reach the device before the transaction commits.
     writes: Vec<DataWrite>,
-    /// The operation only [overwrites] file data.
-    is_overwrite: bool,
+    /// The file, if the operation only [overwrites] its data.
+    overwritten: Option<u64>,
     /// The offset of the operation's record in the redo log, from which a restarted daemon repeats
     /// uncommitted operations. It comes with the handle that marks the record's data writes as done.
     record: Option<(u64, WriteMarker)>,
@@ -107,7 +107,7 @@ impl Transaction<'_> {
                 tx.core.overwrites.record(overwritten, log.generation());
             }
             let writes: Vec<DataWrite> = std::mem::take(&mut tx.writes);
-            Ok(Completed { value, writes, is_overwrite: overwritten.is_some(), record })
+            Ok(Completed { value, writes, overwritten, record })
         });
         if result.is_err() {
             tx.roll_back();

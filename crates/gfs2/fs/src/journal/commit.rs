@@ -68,7 +68,7 @@ impl FileSystem {
         self.commit_until(|core, log| log.newest_generation().min(core.overwrites.other_changes_in()))
     }
 
-    /// The number of the last failed flush that may have lost an overwrite of the file, or with `None` of any file.
+    /// The number of the last disk error that may have lost an overwrite of the file, or with `None` of any file.
     pub fn last_write_failure(&self, ino: Option<u64>) -> Option<u64> {
         self.core_unchecked().overwrites.last_failure(ino)
     }
@@ -111,7 +111,7 @@ impl FileSystem {
     /// for any write, including one that began during the flush.
     fn survive_flush(&self, guard: &FlushGuard<'_>, why: &io::Error) -> Result<(), Error> {
         let mut core = self.core()?;
-        if guard.is_durable(core.overwrites.other_changes_in()) && core.record_write_failure() {
+        if guard.is_durable(core.overwrites.other_changes_in()) && core.record_write_failure(None) {
             tracing::error!(%why, "GFS2 may have lost overwrites of file data");
             return Ok(());
         }

@@ -25,7 +25,7 @@ pub(crate) struct Overwrites {
     other_changes_in: u64,
     /// Each overwritten file, with the transaction of its newest overwrite.
     uncommitted: FxHashMap<u64, u64>,
-    /// The number of failed flushes.
+    /// The number of failed writes and flushes.
     failures: u64,
     /// The files that may have lost an overwrite, each with the number of its last failure.
     failed: FxHashMap<u64, u64>,
@@ -49,10 +49,13 @@ impl Overwrites {
         self.other_changes_in
     }
 
-    /// Records that a flush has failed. Returns false if too many files are affected.
-    pub(super) fn record_failure(&mut self) -> bool {
+    /// Records that a file's write has failed, or with `None` a flush. Returns false if too many files are affected.
+    pub(super) fn record_failure(&mut self, ino: Option<u64>) -> bool {
         self.failures += 1;
-        self.failed.extend(self.uncommitted.keys().map(|ino| (*ino, self.failures)));
+        match ino {
+            Some(ino) => drop(self.failed.insert(ino, self.failures)),
+            None => self.failed.extend(self.uncommitted.keys().map(|ino| (*ino, self.failures))),
+        }
         self.failed.len() <= FAILED_FILES_MAX
     }
 

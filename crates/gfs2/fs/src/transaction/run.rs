@@ -48,7 +48,7 @@ impl FileSystem {
             let mut core = self.core()?;
             let is_first = core.log.as_ref().is_some_and(|log| !log.is_dirty());
             match Transaction::attempt(&mut core, payload, &mut operation) {
-                Ok(Completed { value, writes, is_overwrite, record }) => {
+                Ok(Completed { value, writes, overwritten, record }) => {
                     self.hold_reply_glocks(&mut core);
                     let generation = core.log.as_ref().map_or(0, Log::generation);
                     let (is_due, is_overdue): (bool, bool) = (core.is_due(), core.is_overdue());
@@ -58,12 +58,9 @@ impl FileSystem {
                         // transaction.
                         self.journal_writer.begin_data_writes(generation);
                         drop(core);
-                        let mut written =
-                            self.write_data(payload, &writes, mode).map_err(|why| match is_overwrite {
-                                true => Error::Disk(why),
-                                // The blocks already belong to the file, and their stale contents must never be exposed.
-                                false => self.withdraw(format!("cannot write file data: {why}")),
-                            });
+                        let mut written = self
+                            .write_data(payload, &writes, mode)
+                            .map_err(|why| self.fail_write(overwritten, mode, why));
                         // The operation's other changes stay after a failed overwrite.
                         if let (Ok(()) | Err(Error::Disk(_)), Some((record, log))) = (&written, record) {
                             written = log.mark_written(record).map_err(Error::from).and(written);
@@ -211,6 +208,19 @@ impl FileSystem {
             }?;
         }
         Ok(())
+    }
+
+    /// Withdraws unless the write was an overwrite: new blocks already belong to the file, and their stale contents must
+    /// never be exposed. The kernel's GFS2 reports the failure of a buffered write to fsync(2), so that learns it too.
+    fn fail_write(&self, overwritten: Option<u64>, mode: WriteMode, why: io::Error) -> Error {
+        match overwritten {
+            Some(ino)
+                if mode == WriteMode::Direct || self.core_unchecked().record_write_failure(Some(ino)) =>
+            {
+                Error::Disk(why)
+            }
+            _ => self.withdraw(format!("cannot write file data: {why}")),
+        }
     }
 
     fn write_zeroes(&self, range: Range<u64>) -> io::Result<()> {

@@ -126,9 +126,9 @@ impl Core {
         Ok(())
     }
 
-    /// Charges a failed flush to the overwritten files. Returns false if that cannot be remembered.
-    pub fn record_write_failure(&mut self) -> bool {
-        self.overwrites.record_failure() && self.save_write_failures().is_ok()
+    /// Charges a failure to one overwritten file, or with `None` to all. Returns false if that cannot be remembered.
+    pub fn record_write_failure(&mut self, ino: Option<u64>) -> bool {
+        self.overwrites.record_failure(ino) && self.save_write_failures().is_ok()
     }
 
     pub fn forget_write_failure(&mut self, ino: u64) -> io::Result<()> {

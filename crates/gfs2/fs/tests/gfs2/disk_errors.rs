@@ -83,8 +83,9 @@ fn a_lost_overwrite_is_charged_to_its_file() {
     assert_eq!([Some(a), Some(b), None].map(|ino| fs.last_write_failure(ino)), [Some(1), None, Some(1)]);
     fs.close().unwrap();
 
-    let (fs, [a, _], is_broken) = broken(Failing::Writes);
-    assert!(fs.write(a, 10, &[2; 100]).is_err());
+    let (fs, [a, b], is_broken) = broken(Failing::Writes);
+    assert!(fs.write(a, 10, &[2; 100]).is_err() && fs.write_directly(b, 10, &[2; 100]).is_err());
+    assert_eq!([Some(a), Some(b), None].map(|ino| fs.last_write_failure(ino)), [Some(1), None, Some(1)]);
     is_broken.store(false, Relaxed);
     fs.close().unwrap();
 }
