@@ -30,7 +30,7 @@ impl Verdict {
         if outcome == Outcome::Passed {
             return Self::Passed;
         }
-        match (original.conclusive(test), limits::find(target.product, test, &outcome)) {
+        match (original.conclusive(test), limits::find(target, test, &outcome)) {
             (Some(theirs), _) if *theirs != Outcome::Passed => Self::NotOnOriginal(theirs.clone()),
             (_, Some(limit)) => Self::Known(limit),
             (Some(_), None) => Self::Failed(outcome),
