@@ -187,10 +187,20 @@ def until_full(code):
     stores = struct.unpack("Q", count)[0]
     assert stores * PAGE > MIB, stores
     assert stored("late")[::PAGE].count(1) == stores
+    return late
 
 
 def full_disk():
-    until_full(errno.ENOSPC)
+    late = until_full(errno.ENOSPC)
+
+    def store_to_cached_hole():
+        pages = mmap.mmap(late, 0)
+        read = f"import os; os.pread({late}, 1, {64 * MIB - 1})"
+        subprocess.run([sys.executable, "-c", read], pass_fds=[late], check=True)
+        time.sleep(2)
+        pages[-1] = 1
+
+    assert in_child(store_to_cached_hole) == -signal.SIGBUS
 
 
 def full_quota():
