@@ -109,7 +109,7 @@ fn what_is_enabled_starts_and_what_is_listed_is_mounted() {
     lab.wait_until(TIMEOUT, "one", check);
     lab.inside(
         "one",
-        "echo kept > /data/file && sync && mkdir /later && mount /later && cat /later/file && umount /later",
+        "echo kept > /data/file && sync -f /data && mkdir /later && mount /later && cat /later/file && umount /later",
     );
     wait_for_reboot(&lab, "one", || drop(lab.nova(&["reboot", "--hard", "one"])));
     lab.wait_until(TIMEOUT, "one", check);

@@ -52,7 +52,7 @@ fn a_volume_pulled_out_under_power_goes_elsewhere_at_once() {
     lab.boot("other", &[]);
     lab.inside(
         "server",
-        "mkfs.ext4 -q /dev/xvdb && mount /dev/xvdb /mnt && echo flushed > /mnt/file && sync",
+        "mkfs.ext4 -q /dev/xvdb && mount /dev/xvdb /mnt && echo flushed > /mnt/file && sync -f /mnt",
     );
     let mut holder = lab.command(
         "nova",
@@ -77,7 +77,7 @@ fn a_volume_pulled_out_under_power_goes_elsewhere_at_once() {
     lab.inside("other", "e2fsck -fp /dev/xvdc >/dev/null; test $? -le 1 && mount /dev/xvdc /mnt");
     assert_eq!(lab.inside("other", "cat /mnt/file"), "flushed\n");
     // The old mount gets errors and cannot reach the volume.
-    lab.inside("other", "echo new > /mnt/file && sync");
+    lab.inside("other", "echo new > /mnt/file && sync -f /mnt");
     lab.wait_until(TIMEOUT, "server", "! sh -c 'echo old > /mnt/file && sync /mnt/file'");
     assert_eq!(lab.inside("other", "echo 3 > /proc/sys/vm/drop_caches 2>/dev/null; cat /mnt/file"), "new\n");
     // The first server can get another disk under the same name, and reboot.

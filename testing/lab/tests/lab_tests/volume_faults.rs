@@ -87,7 +87,10 @@ fn a_disk_that_hangs_stops_nothing_but_what_uses_it() {
     let lab = with_volume("hangs", "volatile");
     lab.nova(&["volume-create", "--display-name", "sound", "1"]);
     lab.nova(&["volume-attach", "server", "sound", "/dev/xvdc"]);
-    lab.inside("server", "mkfs.ext4 -q /dev/xvdb && mount /dev/xvdb /mnt && echo before > /mnt/file && sync");
+    lab.inside(
+        "server",
+        "mkfs.ext4 -q /dev/xvdb && mount /dev/xvdb /mnt && echo before > /mnt/file && sync -f /mnt",
+    );
     lab.fault(&["volume", "v", "hang"]);
     let mut hanging = begin(&lab, "echo during > /mnt/file && sync /mnt/file && echo done");
     // Issue more concurrent requests than FUSE's default background limit.
