@@ -14,6 +14,7 @@ use gluster_format::lease::SHARD_XATTR_PREFIX;
 use gluster_format::rpc::Caller;
 
 use crate::deferral::{ALL, Deferral};
+use crate::handle::O_WRONLY;
 use crate::quick_read::QuickRead;
 use crate::shard::{SHARD_DIRECTORY, ShardedFile, Sharding};
 use crate::volume::{ChangeOptions, DataChange, DataTarget};
@@ -23,8 +24,6 @@ use crate::{
     TranslatorState, Volume,
 };
 use buffering::Exclusion;
-
-const O_WRONLY: u32 = 1;
 
 /// Setting this xattr on a directory removes it with everything below it.
 const REMOVE_TREE: &[u8] = b"glusterfs.dht.nuke";

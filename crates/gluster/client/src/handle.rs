@@ -12,6 +12,10 @@ use crate::write_behind::WriterState;
 
 /// The mask of the access mode in open flags. Its bits are zero for a read-only open.
 pub(crate) const O_ACCMODE: u32 = 3;
+pub(crate) const O_WRONLY: u32 = 1;
+pub(crate) const O_RDWR: u32 = 2;
+pub(crate) const O_CREAT: u32 = 0o100;
+pub(crate) const O_EXCL: u32 = 0o200;
 pub(crate) const O_TRUNC: u32 = 0o1000;
 pub(crate) const O_APPEND: u32 = 0o2000;
 /// The open flag `O_DSYNC`, which `O_SYNC` includes.

@@ -13,13 +13,8 @@ use super::{DisperseSet, locked};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
-use crate::handle::{O_APPEND, O_TRUNC};
+use crate::handle::{O_ACCMODE, O_APPEND, O_CREAT, O_EXCL, O_RDWR, O_TRUNC, O_WRONLY};
 use crate::transport::{RawReply, Transport};
-
-const O_ACCMODE: u32 = 3;
-const O_WRONLY: u32 = 1;
-const O_RDWR: u32 = 2;
-const O_CREAT_AND_EXCL: u32 = 0o300;
 
 /// The flags for the bricks. A write goes to whole stripes at computed offsets, and may have to read them first.
 pub const fn brick_flags(flags: u32) -> u32 {
@@ -233,7 +228,7 @@ impl DisperseSet {
         let is_open = |brick: &usize| file.fd(self.numbers[*brick]) != ANONYMOUS_FD;
         let (holders, up): (BrickSet, BrickSet) =
             (self.all().iter().filter(is_open).collect(), self.snapshot().still_connected());
-        let flags: u32 = brick_flags(file.flags) & !O_CREAT_AND_EXCL;
+        let flags: u32 = brick_flags(file.flags) & !(O_CREAT | O_EXCL);
         let opened: BrickSet =
             self.open_on(file, up.difference(holders), &Caller::default(), flags).await.succeeded();
         self.retake_locks(file, holders, opened).await;

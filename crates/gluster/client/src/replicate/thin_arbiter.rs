@@ -19,6 +19,7 @@ use self::verdict::{Verdict, VerdictCache};
 use super::{Replicate, TransactionType};
 use crate::Errno;
 use crate::brick_set::BrickSet;
+use crate::handle::O_RDWR;
 use crate::healer_client::{HealerClient, PENDING_INDEX};
 use crate::transport::RawReply;
 
@@ -27,8 +28,6 @@ const NOTIFY_DOMAIN: &str = "afr.ta.dom-notify";
 
 /// The lock domain that protects the changelog (`AFR_TA_DOM_MODIFY`).
 const MODIFY_DOMAIN: &str = "afr.ta.dom-modify";
-
-const O_RDWR: u32 = 2;
 
 /// The thin arbiter's pending counts against each of the two bricks, indexed by [`TransactionType`].
 pub(super) type Counts = [[i32; 3]; 2];

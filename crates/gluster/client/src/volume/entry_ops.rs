@@ -14,7 +14,7 @@ use super::subvolume_inode::optional;
 use super::{ATIME, CTIME, MTIME, PARENT_TIMES, Volume};
 use crate::Errno;
 use crate::brick_set::BrickSet;
-use crate::handle::{Fds, Handle, O_TRUNC};
+use crate::handle::{Fds, Handle, O_EXCL, O_TRUNC};
 use crate::inode::{DIRECTORY, FILE, Inode, SYMBOLIC_LINK, kind};
 use crate::layout::{LAYOUT, LINK, Layout};
 use crate::replicate::{Loc, Lock, Replies, Transaction, TransactionType};
@@ -28,8 +28,6 @@ const PARENT_CHECK_KEY: &str = "glusterfs.preop.parent.key";
 pub(super) const INTERNAL_FOP_KEY: &str = "glusterfs-internal-fop";
 /// The xdata key that lets a brick replace an existing link file.
 pub(super) const FORCE_REPLACE_KEY: &str = "force-replace";
-
-const O_EXCL: u32 = 0o200;
 
 /// The mode of a link file: `S_IFREG | S_ISVTX`.
 pub(super) const LINK_MODE: u32 = 0o101_000;

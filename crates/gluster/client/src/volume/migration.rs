@@ -16,7 +16,7 @@ use super::subvolume_inode::optional;
 use super::{FileLock, Volume};
 use crate::Errno;
 use crate::brick_set::BrickSet;
-use crate::handle::{Fds, Handle, O_APPEND};
+use crate::handle::{Fds, Handle, O_APPEND, O_WRONLY};
 use crate::inode::{FILE, Inode, kind};
 use crate::replicate::{HeldLocks, Loc, Lock, Replies, is_link};
 
@@ -27,7 +27,6 @@ pub(super) const PHASE_ONE_BITS: u32 = 0o3000;
 /// The xdata key that makes SETXATTR and REMOVEXATTR return the attributes, which reveal a migration
 /// (`DHT_IATT_IN_XDATA_KEY`).
 const WITH_ATTRIBUTES: &str = "dht-get-iatt-in-xattr";
-const O_WRONLY: u32 = 1;
 /// The most consecutive migrations of one file that a client waits for when it locks the file against
 /// migration.
 const PIN_ATTEMPTS: usize = 8;

@@ -11,10 +11,9 @@ use gluster_format::rpc::Caller;
 
 use crate::Errno;
 use crate::brick_set::BrickSet;
+use crate::handle::O_RDWR;
 use crate::replicate::{Lock, METADATA_START, Transaction, TransactionType};
 use crate::volume::subvolume_inode::{SubvolumeInode, dht_caller};
-
-const O_RDWR: u32 = 2;
 
 /// A file that is open on every brick of a subvolume. Being open also keeps clients from removing it as a
 /// stale link file.
