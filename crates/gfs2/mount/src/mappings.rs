@@ -239,6 +239,14 @@ impl Mappings {
         all.filter(|write_back| !write_back.ranges.is_empty()).collect()
     }
 
+    /// The listed holes of each file, with its owner and group. Those are root's if the kernel was not sent any.
+    pub fn listed_holes_by_owner(&self) -> Vec<((u32, u32), WriteBack)> {
+        let owner = |file: &File| file.permissions.map_or((0, 0), |[_, uid, gid]| (uid, gid));
+        let files = self.files();
+        let sparse = files.iter().filter(|(_, file)| !file.holes.is_empty());
+        sparse.map(|(ino, file)| (owner(file), file.write_back(*ino, &(0..0)))).collect()
+    }
+
     /// Records that the kernel has dropped these pages.
     pub fn written_back(&self, done: WriteBack) {
         self.change(done.ino, |file| {
@@ -312,6 +320,17 @@ mod tests {
         mappings.add_holes(INO, [10..20]);
         mappings.written_back(second);
         assert_eq!(mappings.hole_bytes(), 10);
+    }
+
+    #[test]
+    fn holes_follow_a_change_of_owner() {
+        let mappings = Mappings::new(false);
+        mappings.opened(&inode(), false);
+        assert!(mappings.listed_holes_by_owner().is_empty());
+        mappings.add_holes(INO, [0..10]);
+        mappings.report(&Attributes { uid: 1, gid: 2, ..inode() });
+        let (owner, holes) = mappings.listed_holes_by_owner().remove(0);
+        assert_eq!((owner, holes.ranges), ((1, 2), vec![0..10]));
     }
 
     #[test]

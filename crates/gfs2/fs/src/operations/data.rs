@@ -192,10 +192,16 @@ impl FileSystem {
     /// # Errors
     /// If the file system has withdrawn.
     pub fn room_for(&self, ino: u64) -> Result<u64, Error> {
-        let allowed = self.run(|tx| {
-            let inode = tx.attributes(ino)?;
-            tx.blocks_within_quota(inode.uid, inode.gid)
-        })?;
+        let inode = self.attributes(ino)?;
+        self.room_for_owner(inode.uid, inode.gid)
+    }
+
+    /// Like `room_for`, but takes no inode's glock.
+    ///
+    /// # Errors
+    /// The same.
+    pub fn room_for_owner(&self, uid: u32, gid: u32) -> Result<u64, Error> {
+        let allowed = self.run(|tx| tx.blocks_within_quota(uid, gid))?;
         Ok(self.statfs()?.free.min(allowed) << self.geometry.block.shift())
     }
 

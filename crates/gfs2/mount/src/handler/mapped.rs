@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use fuse::abi::{FATTR_MTIME, FATTR_SIZE, GETATTR_FH, WRITE_CACHE, WriteIn};
 use fuse::{Errno, Operation, Request};
-use gfs2_fs::{Attributes, Flags, ReadExtent, Seek, Statistics};
+use gfs2_fs::{Attributes, Flags, ReadExtent, Seek};
 
 use super::{Handler, errno_of, is_non_idempotent};
 use crate::caller::{Caller, is_mapped_by_any_process};
@@ -127,12 +127,13 @@ impl Handler {
     /// Lets stores to mapped pages have their blocks while other nodes have not yet taken them, and drops the holes
     /// that were cached without room for them, so that a later store must ask. Call it periodically.
     pub fn write_back_if_space_is_short(&self) {
-        let is_short = |statistics: Statistics| {
-            statistics.free * u64::from(statistics.block_bytes) < self.room_needed(0)
-        };
-        if self.mappings.hole_bytes() > 0 && self.fs.statfs().is_ok_and(is_short) {
-            self.write_back(self.mappings.all_listed_holes(0, &(0..0)));
+        if self.mappings.hole_bytes() == 0 || self.fs.is_frozen() {
+            return;
         }
+        let is_short =
+            |(uid, gid)| self.fs.room_for_owner(uid, gid).is_ok_and(|room| room < self.room_needed(0));
+        let files = self.mappings.listed_holes_by_owner().into_iter();
+        self.write_back(files.filter_map(|(owner, holes)| is_short(owner).then_some(holes)).collect());
     }
 
     /// Records the holes that a READ at `offset` puts into the page cache.

@@ -11,6 +11,7 @@ use fuse::abi::{
 };
 use fuse::{Answer, Call, Errno, Operation, Request};
 use gfs2_fs::{Attributes, Error, Flags, HandoverKey, HandoverStore, for_request};
+use logging::LogLimit;
 use rustix::thread::CapabilitySet;
 
 use super::{Handler, Outcome, errno_of, now};
@@ -43,6 +44,14 @@ fn is_direct(write: &WriteIn) -> bool {
     write.flags & libc::O_DIRECT as u32 != 0
 }
 
+/// Logs a writeback that has found no space, because a program that never calls msync(2) does not learn of it.
+fn log_lost_store(ino: u64, write: &WriteIn, errno: Errno) {
+    static LIMIT: LogLimit = LogLimit::new();
+    if is_writeback(write) && matches!(errno, Errno::NOSPC | Errno::DQUOT) && LIMIT.admits(None, ino) {
+        tracing::error!(inode = ino, offset = write.offset, why = %errno, "cannot write a modified page back");
+    }
+}
+
 impl Handler {
     /// Executes a WRITE on a single-node mount.
     pub(super) fn write(&self, request: &Request<'_>, write: &WriteIn, bytes: &[u8]) -> Outcome {
@@ -56,6 +65,9 @@ impl Handler {
         });
         if let Some(low_space) = &self.low_space {
             low_space.written(&self.fs, request.node, ino, write, &done);
+        }
+        if let Err(Error::Refused(errno)) = done {
+            log_lost_store(ino, write, errno);
         }
         // A mapped page that found no space is kept: its next writeback may succeed.
         if done.is_err() && write.offset < inode.size && (!is_writeback(write) || is_protected(&inode)) {
@@ -85,6 +97,9 @@ impl Handler {
         let written = Caller::of(&request)
             .with_quota_privilege(|| self.write_once(&request, write, &content, handover).map_err(errno_of));
         drop(turn);
+        if let Err(errno) = written {
+            log_lost_store(ino, write, errno);
+        }
         // A page may have been read since the first check.
         let unanswered = unanswered.or_else(|| track(written.ok()?));
         let size = write.size;

@@ -187,20 +187,24 @@ def until_full(code):
     stores = struct.unpack("Q", count)[0]
     assert stores * PAGE > MIB, stores
     assert stored("late")[::PAGE].count(1) == stores
-    return late
 
-
-def full_disk():
-    late = until_full(errno.ENOSPC)
-
-    def store_to_cached_hole():
+    def store_to_cached_hole(delay):
         pages = mmap.mmap(late, 0)
         read = f"import os; os.pread({late}, 1, {64 * MIB - 1})"
         subprocess.run([sys.executable, "-c", read], pass_fds=[late], check=True)
-        time.sleep(2)
+        time.sleep(delay)
         pages[-1] = 1
+        refused(code, pages.flush)
 
-    assert in_child(store_to_cached_hole) == -signal.SIGBUS
+    assert in_child(lambda: store_to_cached_hole(2)) == -signal.SIGBUS
+    # Neither implementation keeps this store, or reports it as durable.
+    assert in_child(lambda: store_to_cached_hole(0)) in (0, -signal.SIGBUS)
+    os.posix_fadvise(late, 0, 0, os.POSIX_FADV_DONTNEED)
+    assert os.pread(late, 1, 64 * MIB - 1) == bytes(1)
+
+
+def full_disk():
+    until_full(errno.ENOSPC)
 
 
 def full_quota():
