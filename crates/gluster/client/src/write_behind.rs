@@ -23,7 +23,7 @@ use gluster_format::Gfid;
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::{CallTime, Caller};
 
-use crate::handle::{O_APPEND, O_DSYNC};
+use crate::handle::{O_APPEND, O_DIRECT, O_DSYNC};
 use crate::replicate::Replicate;
 use crate::{Errno, Handle, Inode, Resources, SetAttributes, Spawner, Volume};
 use change::{Change, Operation, Origin};
@@ -154,7 +154,8 @@ impl WriteBehind {
             let _ = room.await;
         }
         handle.writer.check_write()?;
-        if !self.is_enabled || handle.flags & O_DSYNC != 0 || handle.has_lost_locks() {
+        // With `O_DIRECT` a brick would refuse the unaligned writes that are merged into this one.
+        if !self.is_enabled || handle.flags & (O_DSYNC | O_DIRECT) != 0 || handle.has_lost_locks() {
             return Ok(None);
         }
         handle.writer.set_pid(Some(caller.pid));

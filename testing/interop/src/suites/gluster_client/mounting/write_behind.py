@@ -5,8 +5,10 @@ def calls_of(place, work):
     work()
     return counts(place)['calls'] - before
 
-def calls_of_small_writes(place, name, flags=0):
+def calls_of_small_writes(place, name, flags=0, loses_direct=False):
     fd, data = os.open(place / name, os.O_WRONLY | os.O_CREAT | flags), os.urandom(512 * 400)
+    # The bricks keep O_DIRECT. The kernel now leaves it out of its requests, as when it writes a mapped page back.
+    if loses_direct: fcntl.fcntl(fd, fcntl.F_SETFL, 0)
     calls = calls_of(place, lambda: [os.write(fd, data[at:at + 512]) for at in range(0, len(data), 512)])
     os.close(fd)
     assert (place / name).read_bytes() == data
@@ -17,6 +19,7 @@ def writes_are_merged():
     for flags, is_merged in (0, True), (os.O_APPEND, True), (os.O_DSYNC, False), (os.O_DIRECT, False):
         calls = calls_of_small_writes(a, str(flags), flags)
         assert calls < 400 if is_merged else calls >= 800, (flags, calls)
+    assert calls_of_small_writes(a, 'once-direct', os.O_DIRECT, loses_direct=True) >= 800
 
 def writes_are_not_merged():
     assert calls_of_small_writes(mount('b'), 'off') >= 800
