@@ -58,6 +58,11 @@ const MIXED: Scenario<GlusterContext> = scenario("mixed-bricks-4+2", true, |_| {
     play(include_str!("gluster_disperse/mixed-bricks.sh"), Lockstep, (4, 2))
 });
 
+/// GlusterFS's bricks refuse any allocation at their reserve.
+const RESERVE: Scenario<GlusterContext> = scenario("zeroing-at-the-reserve-2+1", false, |_| {
+    play(include_str!("gluster_disperse/reserve.sh"), Lockstep, (2, 1))
+});
+
 macro_rules! cases {
     ($($name:literal)*) => { &[$(($name, include_str!(concat!("gluster_servers/cases/", $name, ".sh")))),*] };
 }
@@ -71,7 +76,7 @@ const CASES: &[(&str, &str)] = cases![
 
 /// Runs the selected scenarios of the `gluster-disperse` suite.
 pub fn run(selection: &Selection) -> anyhow::Result<bool> {
-    run_all(SCENARIOS.iter().chain([&MIXED]).collect(), selection, Volumes::of_clients)
+    run_all(SCENARIOS.iter().chain([&MIXED, &RESERVE]).collect(), selection, Volumes::of_clients)
 }
 
 fn play(script: &str, servers: Implementation, (data, redundancy): (u32, u32)) -> anyhow::Result<()> {

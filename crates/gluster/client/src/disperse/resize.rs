@@ -187,17 +187,18 @@ impl DisperseSet {
         let &ZeroFill { gfid, fd, offset, size, .. } = fill;
         let allocate = Fallocate { gfid, fd, flags: 0, offset, size, xdata: fill.xdata.clone() };
         let first = self.fallocate(caller, &allocate).await?;
-        self.discard(caller, &Discard { gfid, fd, offset, size, ..Discard::default() }).await?;
+        let punched = self.discard(caller, &Discard { gfid, fd, offset, size, ..Discard::default() }).await;
         // This takes only the space that has just been freed.
         let again = Fallocate { flags: FALLOC_FL_KEEP_SIZE, xdata: internal(), ..allocate };
-        let last = self.fallocate(caller, &again).await?;
+        let last = punched.and(self.fallocate(caller, &again).await)?;
         // The first reply has the file's net growth, but only the last shows a migration that has begun meanwhile.
         let (mut reply, _) = first.decode::<Reply<'_, PrePost>>()?;
         reply.body.post.mode = last.decode::<Reply<'_, PrePost>>()?.0.body.post.mode;
         Ok(encode(&reply))
     }
 
-    /// Punches a hole. The stripes at its edges are overwritten with zeros instead.
+    /// Punches a hole. The stripes at its edges are overwritten with zeros instead. That comes first, because at its
+    /// reserve a brick refuses any write to a file with a hole.
     pub(super) async fn discard(
         self: &Arc<Self>,
         caller: &Caller<'_>,
@@ -215,13 +216,13 @@ impl DisperseSet {
         let zeros = |bytes: Range<u64>| vec![0; (bytes.end - bytes.start) as usize];
         let mut reply: RawReply =
             self.write_bytes(&transaction, &writer, start, &zeros(start..whole_start)).await?;
+        if whole_end < end {
+            reply = self.write_bytes(&transaction, &writer, whole_end, &zeros(whole_end..end)).await?;
+        }
         let whole: Range<u64> = whole_start / self.stripe_bytes()..whole_end / self.stripe_bytes();
         for first in whole.clone().step_by(EXTENT_STRIPES_MAX as usize) {
             let part: Range<u64> = first..whole.end.min(first + EXTENT_STRIPES_MAX);
             reply = self.discard_stripes(&transaction, &writer, part).await?;
-        }
-        if whole_end < end {
-            reply = self.write_bytes(&transaction, &writer, whole_end, &zeros(whole_end..end)).await?;
         }
         self.sized_reply(&reply, 0, [size; 2])
     }
