@@ -16,7 +16,7 @@ use crate::sync::locked;
 /// that a mandatory lock blocks does on the unlock.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long each attempt to switch graphs holds up new requests, and how long they then run before the next.
+/// How long the first attempt to switch graphs holds up new requests, and how long they then run before the next.
 const SWITCH_ATTEMPT: Duration = Duration::from_secs(1);
 const SWITCH_BACKOFF: Duration = Duration::from_secs(4);
 
@@ -79,16 +79,17 @@ impl Handler {
     }
 
     /// Waits until no request uses the graph. One that waits for a frozen client may do so indefinitely, so the others
-    /// continue on the old graph meanwhile.
+    /// continue on the old graph meanwhile. Each round takes twice as long, or else slow bricks could prevent the switch.
     async fn lock_graph(&self) -> RwLockWriteGuard<'_, Arc<FileSystem>> {
+        let (mut attempt, mut backoff) = (SWITCH_ATTEMPT, SWITCH_BACKOFF);
         loop {
-            if let Some(current) = within(self.connections.sleep(SWITCH_ATTEMPT), self.current.write()).await
-            {
+            if let Some(current) = within(self.connections.sleep(attempt), self.current.write()).await {
                 return current;
             }
             self.gate.open();
-            let _ = self.connections.sleep(SWITCH_BACKOFF).await;
-            self.come_to_rest(SWITCH_ATTEMPT).await;
+            let _ = self.connections.sleep(backoff).await;
+            self.come_to_rest(attempt).await;
+            [attempt, backoff] = [attempt, backoff].map(|time| time.saturating_mul(2));
         }
     }
 
