@@ -1,6 +1,7 @@
 //! Looks up what FUSE does not transmit about a request's caller: its capabilities, groups and mappings. Each lookup
 //! takes longer than most requests, so it is made only if the answer matters.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{BufRead, BufReader};
 use std::time::Duration;
@@ -64,7 +65,7 @@ impl Caller {
     /// Whether the thread has a shared, writable mapping of a file with this inode number. This waits for the lock on
     /// the thread's address space, which its page fault may hold.
     pub fn maps_for_writing(&self, ino: u64) -> bool {
-        shared_mappings(self.thread, ino).any(|is_writable| is_writable)
+        shared_mappings(self.thread).any(|mapping| mapping == (ino, true))
     }
 
     /// Whether the thread, which must be waiting for a reply, is submitting I/O through AIO or io_uring, or is one of
@@ -127,17 +128,28 @@ pub fn uptime_ns() -> u64 {
 /// Whether a process in the daemon's PID namespace has a shared mapping of a file with this inode number. This waits
 /// for the lock on each address space.
 pub fn is_mapped_by_any_process(ino: u64) -> bool {
-    let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
-    let mut processes = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-    processes.any(|process| shared_mappings(process, ino).next().is_some())
+    processes().flat_map(shared_mappings).any(|(mapped, _)| mapped == ino)
 }
 
-/// Yields for each of a thread's shared mappings of the inode whether it is writable.
-fn shared_mappings(thread: u32, ino: u64) -> impl Iterator<Item = bool> {
-    lines_of(thread, "maps").filter_map(move |line| {
+/// The inode numbers, of any file system, that a process in the daemon's PID namespace can change through a mapping.
+pub fn inodes_mapped_for_writing() -> BTreeSet<u64> {
+    processes()
+        .flat_map(shared_mappings)
+        .filter_map(|(ino, is_writable)| is_writable.then_some(ino))
+        .collect()
+}
+
+fn processes() -> impl Iterator<Item = u32> {
+    let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
+    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+}
+
+/// Yields the inode number of each of a thread's shared mappings, and whether that is writable.
+fn shared_mappings(thread: u32) -> impl Iterator<Item = (u64, bool)> {
+    lines_of(thread, "maps").filter_map(|line| {
         let mut fields = line.split_whitespace();
         let &[_, write, _, b's'] = fields.nth(1)?.as_bytes() else { return None };
-        (fields.nth(2)?.parse() == Ok(ino)).then_some(write == b'w')
+        Some((fields.nth(2)?.parse().ok()?, write == b'w'))
     })
 }
 

@@ -101,6 +101,10 @@ impl Mappings {
         Self { files: Mutex::default(), hole_bytes: AtomicU64::new(0), is_resumed }
     }
 
+    pub fn is_resumed(&self) -> bool {
+        self.is_resumed
+    }
+
     fn files(&self) -> MutexGuard<'_, FxHashMap<u64, File>> {
         self.files.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -239,9 +243,9 @@ impl Mappings {
         all.filter(|write_back| !write_back.ranges.is_empty()).collect()
     }
 
-    /// The listed holes of each file, with its owner and group. Those are root's if the kernel was not sent any.
-    pub fn listed_holes_by_owner(&self) -> Vec<((u32, u32), WriteBack)> {
-        let owner = |file: &File| file.permissions.map_or((0, 0), |[_, uid, gid]| (uid, gid));
+    /// The listed holes of each file, with its owner and group if this worker has sent them to the kernel.
+    pub fn listed_holes_by_owner(&self) -> Vec<(Option<(u32, u32)>, WriteBack)> {
+        let owner = |file: &File| file.permissions.map(|[_, uid, gid]| (uid, gid));
         let files = self.files();
         let sparse = files.iter().filter(|(_, file)| !file.holes.is_empty());
         sparse.map(|(ino, file)| (owner(file), file.write_back(*ino, &(0..0)))).collect()
@@ -330,7 +334,7 @@ mod tests {
         mappings.add_holes(INO, [0..10]);
         mappings.report(&Attributes { uid: 1, gid: 2, ..inode() });
         let (owner, holes) = mappings.listed_holes_by_owner().remove(0);
-        assert_eq!((owner, holes.ranges), ((1, 2), vec![0..10]));
+        assert_eq!((owner, holes.ranges), (Some((1, 2)), vec![0..10]));
     }
 
     #[test]

@@ -9,8 +9,8 @@ use fuse::{Errno, Operation, Request};
 use gfs2_fs::{Attributes, Flags, ReadExtent, Seek};
 
 use super::{Handler, errno_of, is_non_idempotent};
-use crate::caller::{Caller, is_mapped_by_any_process};
-use crate::kernel_cache::notify_within;
+use crate::caller::{Caller, inodes_mapped_for_writing, is_mapped_by_any_process};
+use crate::kernel_cache::{notify_within, spawn_notification};
 use crate::mappings::{WHOLE_FILE, WriteBack};
 
 /// How long a request waits for a writeback. That may never end: a recovery or a freeze can block it, and with io_uring
@@ -124,6 +124,19 @@ impl Handler {
         Ok(())
     }
 
+    /// Drops the mapped pages that a previous worker has supplied, so that their holes are read, and listed, again.
+    pub fn drop_inherited_mappings(&self) {
+        if self.mappings.is_resumed() {
+            let notifier = self.notifier.clone();
+            // A number from another file system at worst drops pages without need.
+            spawn_notification(move || {
+                inodes_mapped_for_writing()
+                    .into_iter()
+                    .for_each(|ino| _ = notifier.invalidate_inode(ino, 0, 0))
+            });
+        }
+    }
+
     /// Lets stores to mapped pages have their blocks while other nodes have not yet taken them, and drops the holes
     /// that were cached without room for them, so that a later store must ask. Call it periodically.
     pub fn write_back_if_space_is_short(&self) {
@@ -133,7 +146,9 @@ impl Handler {
         let is_short =
             |(uid, gid)| self.fs.room_for_owner(uid, gid).is_ok_and(|room| room < self.room_needed(0));
         let files = self.mappings.listed_holes_by_owner().into_iter();
-        self.write_back(files.filter_map(|(owner, holes)| is_short(owner).then_some(holes)).collect());
+        self.write_back(
+            files.filter_map(|(owner, holes)| owner.is_none_or(is_short).then_some(holes)).collect(),
+        );
     }
 
     /// Records the holes that a READ at `offset` puts into the page cache.

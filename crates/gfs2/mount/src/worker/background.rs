@@ -36,6 +36,7 @@ pub(super) fn unmount_on_signal(mut signals: Signals, device: &Path, supervisor:
 /// after a withdraw.
 pub(super) fn run_periodic_tasks(handler: &Handler, request: &Mutex<MountRequest>, is_ended: &Receiver<()>) {
     let [mut committed, mut quotas_synced, mut statfs_exchanged]: [Instant; 3] = [Instant::now(); 3];
+    handler.drop_inherited_mappings();
     while let Err(std::sync::mpsc::RecvTimeoutError::Timeout) = is_ended.recv_timeout(TICK) {
         let MountRequest { commit, quota_quantum, statfs_quantum, exits_on_withdraw, .. } =
             *request.lock().unwrap_or_else(PoisonError::into_inner);

@@ -113,6 +113,20 @@ def mapping_across_restart():
         subprocess.run(os.environ["RESTART"], shell=True, check=True)
         assert os.lseek(file, 0, os.SEEK_DATA) == MIB
 
+    def store_to_inherited_hole():
+        pages = mmap.mmap(create("inherited", size=MIB), 0)
+        assert pages[-1] == 0
+        subprocess.run(os.environ["RESTART"], shell=True, check=True)
+        filler = create("filler")
+        for size in MIB, PAGE:
+            with contextlib.suppress(OSError):
+                while True:
+                    os.write(filler, bytes(size))
+        time.sleep(2)
+        pages[-1] = 1
+
+    assert in_child(store_to_inherited_hole) == -signal.SIGBUS
+
 
 def change_times():
     file = create("times", bytes(2 * PAGE))

@@ -44,7 +44,7 @@ pub fn full_quota(stage: &mut Stage) -> anyhow::Result<()> {
 }
 
 pub fn mapping_across_restart(stage: &mut Stage) -> anyhow::Result<()> {
-    let restart = "kill -KILL $(pgrep -f '[m]ount.gfs2 --worker')";
+    let restart = "kill -KILL \\$(pgrep -f '[m]ount.gfs2 --worker')";
     run(stage, Implementation::Ours, "rw", &format!("RESTART=\"{restart}\" {PYTHON} mapping_across_restart"))
 }
 
