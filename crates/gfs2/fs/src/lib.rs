@@ -76,3 +76,4 @@ pub use redo::RedoLog;
 pub use redo::request::for_request;
 pub use resends::{Delivery, ResendGuard, Resends};
 pub use statfs::counters::Statistics;
+pub use transaction::data_write::WriteMode;

@@ -140,6 +140,13 @@ impl FileSystem {
     /// Handles a FUSE FORGET of `times` lookups.
     pub fn forget(&self, ino: u64, times: u64) {
         self.dec_lookup_count(ino, times);
+        if self.is_shared() {
+            let mut core = self.core_unchecked();
+            // Another node may now reuse the inode number. At worst the next daemon reports the failure again.
+            if core.glocks.as_ref().is_some_and(|glocks| !glocks.has_lookups(ino)) {
+                let _ = core.forget_write_failure(ino);
+            }
+        }
         if self.unlinked.queue.is_referenced(ino) {
             // Without exact counts, this FORGET may have cancelled a lookup whose reply the kernel has yet to see.
             let is_exact: bool = !self.has_inherited_lookups(ino);

@@ -122,15 +122,11 @@ impl FileSystem {
         self.write_in_mode(ino, offset, payload, WriteMode::Cached)
     }
 
-    /// Like `write`, for `O_DIRECT`: data that replaces committed data is on the disk when this returns.
+    /// Like `write`. With `WriteMode::Direct`, data that replaces committed data is on the disk when this returns.
     ///
     /// # Errors
     /// The same.
-    pub fn write_directly(&self, ino: u64, offset: u64, payload: &[u8]) -> Result<(), Error> {
-        self.write_in_mode(ino, offset, payload, WriteMode::Direct)
-    }
-
-    fn write_in_mode(&self, ino: u64, offset: u64, payload: &[u8], mode: WriteMode) -> Result<(), Error> {
+    pub fn write_in_mode(&self, ino: u64, offset: u64, payload: &[u8], mode: WriteMode) -> Result<(), Error> {
         if payload.is_empty() {
             return Ok(());
         }
@@ -163,13 +159,14 @@ impl FileSystem {
         ino: u64,
         offset: Option<u64>,
         payload: &[u8],
+        mode: WriteMode,
     ) -> Result<u64, Error> {
         if let Some(offset) = handover.get(HandoverKey::Written(request)) {
             return Ok(offset);
         }
         let begun: HandoverKey = HandoverKey::WriteOffset(request);
         let written: Result<u64, Error> = match offset.or_else(|| handover.get(begun)) {
-            Some(offset) => self.write(ino, offset, payload).map(|()| offset),
+            Some(offset) => self.write_in_mode(ino, offset, payload, mode).map(|()| offset),
             None => self.append_reporting(ino, payload, |offset| handover.set(begun, offset)),
         };
         if let Ok(offset) = written {

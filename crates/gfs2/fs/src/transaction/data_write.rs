@@ -14,7 +14,7 @@ pub(crate) struct DataWrite {
 
 /// How an operation's file data goes to the device.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum WriteMode {
+pub enum WriteMode {
     Cached,
     /// Past the device's page cache.
     Direct,

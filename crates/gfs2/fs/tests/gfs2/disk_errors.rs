@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use block::Device;
-use gfs2_fs::{FileSystem, FileType, NewInode, Options, RedoLog};
+use gfs2_fs::{FileSystem, FileType, NewInode, Options, RedoLog, WriteMode};
 
 use crate::disk::{Disk, Event};
 
@@ -84,7 +84,9 @@ fn a_lost_overwrite_is_charged_to_its_file() {
     fs.close().unwrap();
 
     let (fs, [a, b], is_broken) = broken(Failing::Writes);
-    assert!(fs.write(a, 10, &[2; 100]).is_err() && fs.write_directly(b, 10, &[2; 100]).is_err());
+    assert!(
+        fs.write(a, 10, &[2; 100]).is_err() && fs.write_in_mode(b, 10, &[2; 100], WriteMode::Direct).is_err()
+    );
     assert_eq!([Some(a), Some(b), None].map(|ino| fs.last_write_failure(ino)), [Some(1), None, Some(1)]);
     is_broken.store(false, Relaxed);
     fs.close().unwrap();

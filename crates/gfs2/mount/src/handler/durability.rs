@@ -52,14 +52,23 @@ impl Handler {
         }
     }
 
-    /// The kernel marks a synchronous write with `O_DSYNC`, also for `O_SYNC`, `RWF_DSYNC` and `-o sync`.
-    pub(super) fn sync_write(&self, inode: &Attributes, write: &WriteIn) -> Result<(), Error> {
+    /// Makes a write durable if it is synchronous. The kernel marks it with `O_DSYNC`, also for `O_SYNC`, `RWF_DSYNC`
+    /// and `-o sync`.
+    pub(super) fn finish_write<T>(
+        &self,
+        inode: &Attributes,
+        write: &WriteIn,
+        written: Result<T, Error>,
+    ) -> Result<T, Error> {
         let is_synchronous = write.flags & libc::O_DSYNC as u32 != 0 || inode.flags.contains(Flags::SYNC);
-        if is_synchronous && !is_writeback(write) {
-            self.fs.sync().and_then(|()| self.check_file(inode.ino, write.fh))
-        } else {
-            self.sync_if(false)
-        }
+        let finished = match (&written, is_synchronous && !is_writeback(write)) {
+            (Ok(_), true) => self.fs.sync().and_then(|()| self.check_file(inode.ino, write.fh)),
+            (Ok(_), false) => self.sync_if(false),
+            // This is the report, so the next write must not fail for it.
+            (Err(Error::Disk(_)), true) => self.check_file(inode.ino, write.fh),
+            (Err(_), _) => Ok(()),
+        };
+        written.and_then(|value| finished.map(|()| value))
     }
 
     /// Ends a change of an inode's size, blocks, attributes or flags.

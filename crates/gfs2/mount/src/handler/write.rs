@@ -10,7 +10,7 @@ use fuse::abi::{
     WriteIn,
 };
 use fuse::{Answer, Call, Errno, Operation, Request};
-use gfs2_fs::{Attributes, Error, Flags, HandoverKey, HandoverStore, for_request};
+use gfs2_fs::{Attributes, Error, Flags, HandoverKey, HandoverStore, WriteMode, for_request};
 use logging::LogLimit;
 use rustix::thread::CapabilitySet;
 
@@ -40,8 +40,8 @@ fn is_append(write: &WriteIn) -> bool {
     write.flags & libc::O_APPEND as u32 != 0
 }
 
-fn is_direct(write: &WriteIn) -> bool {
-    write.flags & libc::O_DIRECT as u32 != 0
+fn mode_of(write: &WriteIn) -> WriteMode {
+    if write.flags & libc::O_DIRECT as u32 == 0 { WriteMode::Cached } else { WriteMode::Direct }
 }
 
 /// Logs a writeback that has found no space, because a program that never calls msync(2) does not learn of it.
@@ -59,10 +59,9 @@ impl Handler {
         let inode = self.fs.attributes(ino).map_err(errno_of)?;
         // Otherwise the kernel's offset is used, in any order.
         let _turn = is_protected(&inode).then(|| self.await_earlier_parts(request, write));
-        let done = self.admit_write(request, &inode, write).and_then(|()| match is_direct(write) {
-            true => self.fs.write_directly(ino, write.offset, bytes),
-            false => self.fs.write(ino, write.offset, bytes),
-        });
+        let done = self
+            .admit_write(request, &inode, write)
+            .and_then(|()| self.fs.write_in_mode(ino, write.offset, bytes, mode_of(write)));
         if let Some(low_space) = &self.low_space {
             low_space.written(&self.fs, request.node, ino, write, &done);
         }
@@ -73,9 +72,7 @@ impl Handler {
         if done.is_err() && write.offset < inode.size && (!is_writeback(write) || is_protected(&inode)) {
             self.discard_pages(ino, write.offset, write.size);
         }
-        done.and_then(|()| self.sync_write(&inode, write))
-            .map(|()| Answer::Written(write.size))
-            .map_err(errno_of)
+        self.finish_write(&inode, write, done).map(|()| Answer::Written(write.size)).map_err(errno_of)
     }
 
     /// Answers a WRITE request on a shared mount.
@@ -161,9 +158,11 @@ impl Handler {
         let guard = self.fs.begin_reply();
         // An append ignores the kernel's offset: another node may have extended the file since.
         let offset = (!is_append(write)).then_some(write.offset);
-        let offset = for_request(number, || self.fs.write_once((number, handover), ino, offset, bytes))?;
+        let written = for_request(number, || {
+            self.fs.write_once((number, handover), ino, offset, bytes, mode_of(write))
+        });
         drop(guard);
-        self.sync_write(&inode, write).map(|()| offset)
+        self.finish_write(&inode, write, written)
     }
 
     /// Refuses a write that the file's flags forbid, or else removes the file's privileges.

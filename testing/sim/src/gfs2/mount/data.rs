@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use gfs2_fs::{Error, FileSystem, HandoverKey};
+use gfs2_fs::{Error, FileSystem, HandoverKey, WriteMode};
 
 use super::kernel::{Inode, Version};
 use super::session::{Outcome, Session};
@@ -65,7 +65,7 @@ impl Session {
         // The handler checks the file's flags first, and holds no glock between that and the write.
         self.request(|request| request.server.fs.attributes_for_change(file.ino))?;
         self.request(|Request { server, id, .. }| {
-            server.fs.write_once((*id, &*server.handover), file.ino, offset, bytes)
+            server.fs.write_once((*id, &*server.handover), file.ino, offset, bytes, WriteMode::Cached)
         })
     }
 
