@@ -76,3 +76,37 @@ fn a_write_touches_only_its_own_sectors() {
         writer.write_at(&[7, 7], DISK_BYTES - 1).expect_err("beyond the end");
     }
 }
+
+/// A tmpfs with room for one page, unmounted when dropped.
+struct OnePage(tempfile::TempDir);
+
+impl OnePage {
+    fn mount() -> Self {
+        let directory = tempfile::tempdir().expect("a directory");
+        let mut mount = Command::new("mount");
+        mount.args(["-t", "tmpfs", "-o", "size=4k", "none"]).arg(directory.path());
+        assert!(mount.status().expect("mount runs").success());
+        Self(directory)
+    }
+}
+
+impl Drop for OnePage {
+    fn drop(&mut self) {
+        let _ = Command::new("umount").arg("--lazy").arg(self.0.path()).status();
+    }
+}
+
+#[test]
+fn a_partial_direct_write_gets_only_its_own_error() {
+    let Some(_) = disk("a_partial_direct_write_gets_only_its_own_error") else { return };
+    let space = OnePage::mount();
+    let image = space.0.path().join("disk");
+    std::fs::File::create(&image).unwrap().set_len(DISK_BYTES).unwrap();
+    let attached = Loop::attach(&image, 512);
+    let device = FileDevice::open(&attached.0, true).unwrap();
+    device.write_through(&[1; 512], 0).unwrap();
+    device.write_at(&[2; 4096], DISK_BYTES / 2).unwrap();
+    device.flush().unwrap_err();
+    device.write_through(&[3; 512], 0).expect("the error was another write's");
+    device.write_through(&[4; 512], DISK_BYTES / 4).unwrap_err();
+}

@@ -48,6 +48,7 @@ pub const SCENARIOS: &[Scenario<GlusterContext>] = checks![
     ("sharded-page-caches", false),
     ("sharded-only-small-files", false),
     ("sharded-mapped-and-direct", false),
+    ("sharded-without-shard-directory", false),
     ("sharded-switched-on", false),
     ("sharded-daemon-killed", false),
     ("sharded-qcow2-image", false),

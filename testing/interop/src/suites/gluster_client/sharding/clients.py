@@ -81,6 +81,15 @@ def mapped_and_direct():
         pages.flush()
     os.close(file)
 
+def without_shard_directory():
+    start(is_sharded=False)
+    (mount_ours('plain') / '.shard').touch()
+    volume('set v features.shard on')
+    path = mount_ours('v') / 'f'
+    path.touch()
+    os.truncate(path, 5000)
+    assert error(write, path, 0, b'x') == errno.EIO
+
 def switched_on():
     """Each file keeps the block size, or the lack of one, with which it was created."""
     start(is_sharded=False)
