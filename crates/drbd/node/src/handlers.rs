@@ -5,9 +5,10 @@
 //! a time, as in the kernel's receiver thread. Connection handlers have their own queue and do not wait for
 //! device handlers.
 
+use std::io::{self, BufRead, BufReader, Read};
 use std::net::IpAddr;
 use std::os::unix::process::CommandExt;
-use std::process::{Command, ExitCode, Stdio};
+use std::process::{Command, ExitCode, ExitStatus, Stdio};
 use std::sync::mpsc::{Receiver, Sender, channel};
 
 use drbd_engine::handlers::{HandlerCall, Subject};
@@ -23,6 +24,9 @@ const ENVIRONMENT: [(&str, &str); 3] =
 
 /// Lockstep's variables that handlers inherit: the runtime directory and the DRBD release to imitate.
 const INHERITED_VARIABLES: [&str; 2] = ["LOCKSTEP_RUN", "LOCKSTEP_ERA"];
+
+/// How much of a handler's output is logged.
+const LOGGED_BYTES_MAX: u64 = 8 << 10;
 
 /// Queues of the two threads that run a resource's handlers. Each thread starts on first use and exits with
 /// the resource.
@@ -75,14 +79,30 @@ fn serve(calls: &Receiver<HandlerCall>, handle: &ThreadHandle) {
 /// Runs a handler and returns its exit code. As in the kernel, a handler that cannot be started counts as
 /// successful.
 fn run_handler(call: &HandlerCall) -> u8 {
-    let result = command(call).status();
-    match result {
+    match run_logging(call) {
         Ok(status) => status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(0),
         Err(error) => {
             tracing::warn!(handler = call.handler.name(), %error, "cannot run the handler; treating it as successful");
             0
         }
     }
+}
+
+/// The output is read on a thread of its own, because a process that the handler leaves behind keeps the pipe open.
+fn run_logging(call: &HandlerCall) -> io::Result<ExitStatus> {
+    let (output, input) = io::pipe()?;
+    let (handler, subject) = (call.handler.name(), call.subject.to_string());
+    std::thread::Builder::new()
+        .name("drbd-output".into())
+        .spawn(move || log_output(handler, &subject, output))?;
+    command(call).stdout(input.try_clone()?).stderr(input).status()
+}
+
+fn log_output(handler: &str, subject: &str, mut output: impl Read) {
+    let lines = BufReader::new(output.by_ref().take(LOGGED_BYTES_MAX)).split(b'\n').map_while(Result::ok);
+    lines.for_each(|line| tracing::info!(handler, subject, "handler says: {}", line.escape_ascii()));
+    // The handler would otherwise get SIGPIPE.
+    let _ = io::copy(&mut output, &mut io::sink());
 }
 
 fn command(call: &HandlerCall) -> Command {
@@ -94,7 +114,7 @@ fn command(call: &HandlerCall) -> Command {
         let (family, address) = peer_variables(peer);
         command.env("DRBD_PEER_AF", family).env("DRBD_PEER_ADDRESS", address);
     }
-    command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).current_dir("/");
+    command.stdin(Stdio::null()).current_dir("/");
     command
 }
 
