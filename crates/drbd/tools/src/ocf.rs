@@ -185,7 +185,7 @@ fn is_alone(resource: &str) -> bool {
 
 /// Whether none of the cluster's nodes in `present` can be a peer of its node `own`.
 fn has_no_peer(present: &str, own: &str, hosts: &[String]) -> bool {
-    let is_host = |node: &str| hosts.iter().any(|host| host == node);
+    let is_host = |node: &str| hosts.iter().any(|host| os::host::is_same_host(host, node));
     // With `floating` sections, or if the cluster has names of its own, any other node may be the peer.
     present.split_whitespace().all(|node| node == own || is_host(own) && !is_host(node))
 }
@@ -265,6 +265,6 @@ mod tests {
         assert!(
             has_no_peer("a-ring0", "a-ring0", &hosts) && !has_no_peer("a-ring0 b-ring0", "a-ring0", &hosts)
         );
-        assert!(!has_no_peer("a b", "a", &[]));
+        assert!(!has_no_peer("a b", "a", &[]) && !has_no_peer("a b.example.org", "a", &hosts));
     }
 }

@@ -1,4 +1,4 @@
-//! Operating system services that several daemons need: the clock of leases, and atomic replacement of files.
+//! Operating system services that several daemons need: the clock of leases, host names, and atomic replacement of files.
 //!
 //! *Invariants:* [`clock`] never goes back, and keeps running while the host is suspended. A reader of a file
 //! that [`atomic_file`] replaces sees all of the old contents or all of the new ones, provided that the caller
@@ -8,3 +8,4 @@
 
 pub mod atomic_file;
 pub mod clock;
+pub mod host;

@@ -102,6 +102,10 @@ codes! {
     DrbdHostNotInCluster "drbd-host-not-in-cluster" Warning "A DRBD host is not a cluster node"
         "crm-fence-peer.sh looks nodes up by DRBD's names for them. Without that handler this is a note."
         "use the names that `uname -n` prints, in both places";
+    DrbdPeerUnknownToCluster "drbd-peer-unknown-to-cluster" Error "DRBD could not fail over from this host"
+        "`lockstep cluster fence-peer` finds a host among the cluster's nodes by its name, whose domain may differ, or by its \
+         DRBD address. Without either, its peer is never promoted."
+        "give the node this name in corosync.conf, or add DRBD's address to it as a link";
     DrbdFlushesDisabled "drbd-flushes-disabled" Note "DRBD does not flush the disk's cache"
         "This is safe only with a cache that survives a power cut."
         "remove the option unless the cache has a battery or capacitors";

@@ -1,11 +1,12 @@
 //! DRBD resources: options that contradict each other, this host's section, and timing.
 
 use drbd_conf::effective;
+use os::host::is_same_host;
 
 use super::hosts::corrected;
 use crate::model::System;
-use crate::model::drbd::Resource;
-use crate::model::network::{ipv4, is_address, is_same_host};
+use crate::model::drbd::{Host, Resource};
+use crate::model::network::{ipv4, is_address};
 use crate::text::{duration, list, size};
 use crate::{Code, Report};
 
@@ -76,10 +77,20 @@ fn peers(resource: &Resource, system: &System, report: &mut Report) {
             .fencing()
             .and(resource.get("fence-peer"))
             .is_some_and(|handler| handler.text.contains("crm-fence-peer"));
+    let has_own_handler = resource.get("fence-peer").is_some_and(|handler| handler.text.contains("lockstep"));
+    let is_on_cluster_link = |host: &Host| {
+        let mut links =
+            system.cluster().into_iter().flat_map(|it| &it.nodes).flat_map(|node| &node.addresses);
+        host.address.as_ref().is_some_and(|(own, _)| links.any(|link| link.text.parse() == Ok(own.ip())))
+    };
     for host in resource.hosts.iter().filter(|host| host.is_fixed) {
         if !nodes.iter().any(|node| is_same_host(node, &host.name)) {
             let reason = format!("{} is not among the cluster's nodes: {}", host.name, list(&nodes));
-            report.add(Code::DrbdHostNotInCluster, &host.at, reason).note_if(!needs_same_names);
+            if has_own_handler && !is_on_cluster_link(host) {
+                report.add(Code::DrbdPeerUnknownToCluster, &host.at, reason);
+            } else {
+                report.add(Code::DrbdHostNotInCluster, &host.at, reason).note_if(!needs_same_names);
+            }
         }
     }
 }

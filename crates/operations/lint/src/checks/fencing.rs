@@ -1,10 +1,11 @@
 //! Checks that two nodes that have lost contact cannot both write.
 
 use cluster_model::{CloneSet, Takeover};
+use os::host::is_same_host;
 
 use crate::model::cib::{Cib, Primitive};
 use crate::model::drbd::Resource;
-use crate::model::network::{is_address, is_same_host};
+use crate::model::network::is_address;
 use crate::model::{System, Value};
 use crate::text::list;
 use crate::{Code, Report};

@@ -6,10 +6,11 @@ use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
+use os::host::is_same_host;
 
 use crate::input::Location;
 use crate::model::System;
-use crate::model::network::{ipv4, is_address, is_loopback, is_same_host};
+use crate::model::network::{ipv4, is_address, is_loopback};
 use crate::{Code, Report};
 
 /// A node's IP address according to a file other than /etc/hosts, such as DRBD's configuration. Lint compares

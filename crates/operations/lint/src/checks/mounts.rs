@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 
 use mount_options::glusterfs::Source;
+use os::host::is_same_host;
 
 use crate::model::System;
 use crate::model::drbd::Resource;
 use crate::model::mounts::{Mount, Owner};
-use crate::model::network::{is_loopback, is_same_host};
+use crate::model::network::is_loopback;
 use crate::text::list;
 use crate::{Code, Report};
 

@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 
 use cluster_cib::Fault;
+use os::host::is_same_host;
 
 use crate::model::System;
 use crate::model::cib::{Cib, Primitive};
 use crate::model::mounts::{Mount, Owner};
-use crate::model::network::{is_address, is_same_host};
+use crate::model::network::is_address;
 use crate::text::list;
 use crate::{Code, Report};
 

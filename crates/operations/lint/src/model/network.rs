@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 
 use ipnet::Ipv4Net;
+use os::host::is_same_host;
 
 use super::Value;
 use crate::input::{Document, Location, Root};
@@ -184,9 +185,4 @@ pub fn is_address(name: &str) -> bool {
 
 pub fn is_loopback(name: &str) -> bool {
     is_same_host(name, "localhost") || name.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
-}
-
-/// Whether two names are equal, or one is the other with a domain.
-pub fn is_same_host(a: &str, b: &str) -> bool {
-    a.split('.').zip(b.split('.')).all(|(a, b)| a.eq_ignore_ascii_case(b))
 }

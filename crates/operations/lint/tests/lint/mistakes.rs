@@ -154,6 +154,21 @@ fn network_managers_files_tell_which_interface_a_peer_uses() {
 }
 
 #[test]
+fn the_fence_peer_handler_must_be_able_to_find_each_host() {
+    let root = Scratch::of("pair");
+    root.replace(
+        "global_common.conf",
+        "/usr/lib/drbd/crm-fence-peer.sh",
+        "/usr/bin/lockstep cluster fence-peer",
+    );
+    root.replace("r0.res", "on bob", "on bob.example.org");
+    root.replace("r0.res", "10.0.1.2", "10.9.1.2");
+    assert!(root.lint().findings.iter().all(|finding| finding.code != Code::DrbdPeerUnknownToCluster));
+    root.replace("r0.res", "on bob", "on rob");
+    assert_eq!(root.expect(Code::DrbdPeerUnknownToCluster, "on rob").severity, Severity::Error);
+}
+
+#[test]
 fn every_code_has_a_test() {
     let tests = [
         include_str!("mistakes.rs"),
