@@ -24,6 +24,7 @@ pub fn command_line() -> clap::Command {
 }
 
 pub fn crm_mon(args: Vec<OsString>) -> ExitCode {
+    let args: Vec<OsString> = args.into_iter().map(arguments::separate_ban_prefix).collect();
     let (line, matches) = refused_options::parse::<CommandLine>(&args, arguments::UNSUPPORTED);
     let options: Options = line.options(&matches);
     let file: Option<&Path> = line.output_to.as_deref().filter(|path| *path != Path::new("-"));

@@ -1,6 +1,7 @@
 //! The command line of `crm_mon`.
 
 use std::collections::BTreeSet;
+use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -118,6 +119,18 @@ pub const UNSUPPORTED: &[(&str, Option<char>)] = &[
     ("watch-fencing", Some('W')),
     ("web-cgi", Some('w')),
 ];
+
+/// Turns `-LPREFIX` into `-L=PREFIX`. Pacemaker takes the rest of the word, also after other letters.
+pub fn separate_ban_prefix(word: OsString) -> OsString {
+    let is_flag = |letter: char| "1AbcDfjNnoQRrtV".contains(letter);
+    let parts = word.to_str().and_then(|word| word.strip_prefix('-')?.split_once('L'));
+    match parts.filter(|(flags, prefix)| {
+        flags.chars().all(is_flag) && !prefix.is_empty() && !prefix.starts_with('=')
+    }) {
+        Some((flags, prefix)) => format!("-{flags}L={prefix}").into(),
+        None => word,
+    }
+}
 
 fn section_names() -> String {
     Section::NAMES.iter().map(|(name, _)| *name).collect::<Vec<&str>>().join(", ")
