@@ -76,6 +76,7 @@ pub const PERSONALITIES: &[Personality] = &[
     row(Group::Cluster, "witness", cluster_node::witness, cluster_node::witness_command_line),
     row(Group::Cluster, "corosync-quorumtool", cluster_tools::corosync_quorumtool, cluster_tools::quorumtool_command_line).linked("sbin"),
     row(Group::Cluster, "corosync-cfgtool", cluster_tools::corosync_cfgtool, cluster_tools::cfgtool_command_line).linked("sbin"),
+    row(Group::Cluster, "corosync-cmapctl", cluster_tools::corosync_cmapctl, cluster_tools::cmapctl_command_line).linked("sbin"),
     row(Group::Cluster, "cman_tool", cluster_tools::cman_tool, cluster_tools::cman_tool_command_line).linked("sbin"),
     row(Group::Cluster, "dlm_controld", cluster_node::dlm_controld, cluster_node::dlm_controld_command_line).linked("sbin"),
     row(Group::Helper, "dlm_stonith", cluster_node::dlm_stonith, cluster_node::dlm_stonith_command_line),

@@ -11,6 +11,12 @@ pub enum Request {
     Fenced(u32),
     /// A daemon of release 0.1.0 does not know these.
     Fencing(crate::fencing::Request),
+    /// The administrator lowers `expected_votes`, because the absent nodes are off. This variant and the following are later
+    /// than release 0.2.0.
+    ExpectVotes(u32),
+    CancelWaitForAll,
+    /// The administrator promises to start the absent nodes only where they can reach this partition.
+    StayOff,
 }
 
 /// The cluster daemon's reply to a [`Request`].
@@ -25,7 +31,7 @@ pub enum Reply {
 }
 
 /// The membership and quorum status, as one node sees it.
-#[derive(Clone, Debug, Deserialize, Serialize)]
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub struct Status {
     /// The `cluster_name` from the configuration.
     pub cluster: String,
@@ -52,9 +58,34 @@ pub struct Status {
     pub two_node: bool,
     /// The `wait_for_all` option is in effect.
     pub waits_for_all: bool,
+    /// Corosync would call the partition quorate, but it gets no write lease until the absent nodes are fenced. This field
+    /// and the following are later than release 0.2.0.
+    #[serde(default)]
+    pub awaits_fencing: bool,
+    /// `wait_for_all` still keeps this node from voting.
+    #[serde(default)]
+    pub is_waiting_for_all: bool,
+    /// A running Corosync provides the membership.
+    #[serde(default)]
+    pub is_on_corosync: bool,
+    #[serde(default)]
+    pub token_ms: Option<u64>,
+    #[serde(default)]
+    pub consensus_ms: Option<u64>,
 }
 
 impl Status {
+    /// Whether the partition has quorum as Corosync defines it. That alone does not permit writes.
+    pub fn is_quorate(&self) -> bool {
+        self.write_lease_ms.is_some() || self.awaits_fencing
+    }
+
+    /// Finds a node by its id, or else by its name.
+    pub fn find(&self, node: &str) -> Option<&NodeStatus> {
+        let by_id = self.nodes.iter().find(|own| node.parse() == Ok(own.id));
+        by_id.or_else(|| self.nodes.iter().find(|own| own.name.eq_ignore_ascii_case(node)))
+    }
+
     /// The votes of all members, plus those of the witness if it votes for this node.
     pub fn total_votes(&self) -> u32 {
         let members = self.nodes.iter().filter(|node| node.is_member);

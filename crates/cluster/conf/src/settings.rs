@@ -250,7 +250,7 @@ impl Settings {
 
     /// The parameters for the membership state machines.
     pub fn config(&self) -> Config {
-        Config {
+        let config = Config {
             votes: self.nodes.iter().map(|node| (node.id, node.votes)).collect(),
             witness_votes: self.witness.as_ref().map_or(0, |witness| witness.votes),
             expected_votes: self.expected_votes,
@@ -258,7 +258,9 @@ impl Settings {
             consensus: self.consensus,
             heartbeat_interval: self.token / HEARTBEATS_PER_TOKEN,
             waits_for_all: self.waits_for_all,
-        }
+        };
+        // Without `two_node`, Corosync would not let one of two nodes start alone either.
+        Config { waits_for_all: config.waits_for_all || config.is_pair() && !self.two_node, ..config }
     }
 
     /// A hash of the settings that must match for nodes to reach the same decisions. It is sent with all

@@ -23,6 +23,10 @@ pub enum Event {
     Heartbeat(Heartbeat),
     /// A member was fenced, or the administrator confirmed that it is powered off.
     Fenced(Member),
+    /// Every node outside the current view is known to be off.
+    OthersOff,
+    /// The administrator has cancelled `wait_for_all`.
+    Admit,
     /// This node is shutting down cleanly and has stopped writing.
     Leave,
     /// This value of [`Membership::last_write_view`] is now durable, so it will survive a restart.
@@ -90,6 +94,9 @@ pub struct Membership {
     /// it cannot recall.
     silent_until: Instant,
     is_admitted: bool,
+    /// The votes of all members replace a quorum, because the other nodes were off. This ends when a member is lost,
+    /// or a quorum votes again.
+    is_sole: bool,
     is_leaving: bool,
     peers: BTreeMap<NodeId, Peer>,
     /// The nodes that were fenced or left cleanly, each with the incarnation (daemon run) that ended.
@@ -148,6 +155,7 @@ impl Membership {
             weight: 0,
             silent_until,
             is_admitted: !(config.waits_for_all || config.is_pair()),
+            is_sole: false,
             is_leaving: false,
             peers: BTreeMap::new(),
             gone: BTreeMap::new(),
@@ -205,6 +213,29 @@ impl Membership {
             && (self.config.votes_of_all(&self.view.members) >= self.config.quorum() || self.config.is_pair())
     }
 
+    /// Whether `wait_for_all` no longer keeps this node from voting.
+    pub fn is_admitted(&self) -> bool {
+        self.is_admitted
+    }
+
+    /// Whether the view goes without a quorum, because all other nodes were off.
+    pub fn is_sole(&self) -> bool {
+        self.is_sole
+    }
+
+    /// The other members that have not reported a write lease in the current view.
+    pub fn unagreed_peers(&self) -> impl Iterator<Item = Member> {
+        let has_reported = |member: &Member| {
+            let heartbeat = self.peers.get(&member.node).map(|peer| &peer.heartbeat);
+            heartbeat.is_some_and(|it| it.view == self.view.id && self.has_view(it.write_history))
+        };
+        self.view.members.iter().copied().filter(move |member| *member != self.me && !has_reported(member))
+    }
+
+    fn has_view(&self, history: ViewHistory) -> bool {
+        history.views().any(|view| view == self.view.id)
+    }
+
     /// Whether a heartbeat from `node` has arrived within the last `token`.
     pub fn is_reachable(&self, node: NodeId) -> bool {
         self.peers.contains_key(&node)
@@ -250,6 +281,8 @@ impl Membership {
         match event {
             Event::Heartbeat(heartbeat) => self.receive_heartbeat(now, heartbeat),
             Event::Fenced(member) => self.mark_gone(member),
+            Event::OthersOff => (self.is_sole, self.is_admitted) = (true, true),
+            Event::Admit => self.is_admitted = true,
             Event::Leave => self.is_leaving = true,
             Event::Persisted(view) => self.write_history = self.write_history.with(view),
             Event::Timeout => {}
@@ -265,19 +298,12 @@ impl Membership {
             self.needs_new_view = self.view.members[0] == self.me;
             self.negotiate_view(now, out);
         }
-        self.admit();
+        self.admit(now);
         if !self.is_leaving && !self.needs_new_view {
             self.count_votes(now, out);
         }
-        let (view, mut members) = (self.view.id, self.view.members.iter());
-        let knows = |history: ViewHistory| history.views().any(|other| other == view);
-        let has_reported = |heartbeat: &Heartbeat| heartbeat.view == view && knows(heartbeat.write_history);
-        let peer_agrees =
-            |member: &Member| self.peers.get(&member.node).is_some_and(|peer| has_reported(&peer.heartbeat));
-        if members
-            .all(|member| if *member == self.me { knows(self.write_history) } else { peer_agrees(member) })
-        {
-            self.agreed = Some(view);
+        if self.has_view(self.write_history) && self.unagreed_peers().next().is_none() {
+            self.agreed = Some(self.view.id);
         }
         let heartbeat = self.build_heartbeat(now);
         let comparable =
@@ -330,6 +356,7 @@ impl Membership {
                 self.mark_gone(gone);
             }
             self.learn_write_views(now, heartbeat.write_history.views());
+            self.is_sole |= heartbeat.is_sole;
         }
         if heartbeat.is_leaving {
             self.mark_gone(from);
@@ -510,6 +537,7 @@ impl Membership {
         let write_views: Vec<ViewId> = write_views.collect();
         self.learn_write_views(now, write_views);
         self.remember_view(id);
+        self.is_sole &= self.view.members.iter().all(|member| self.proposed.contains(member));
         self.view = View { id, members: self.proposed.clone() };
         self.votes.clear();
         for peer in self.peers.values_mut() {
@@ -526,19 +554,23 @@ impl Membership {
     /// membership view contains all nodes. It may also vote if some peers in the view may already vote and
     /// have voted only for nodes in the view. Only then is it certain that no node known before the restart
     /// still writes in another view.
-    fn admit(&mut self) {
+    ///
+    /// Without the option, one of two nodes first gives its peer the time to answer, because it may then fence it.
+    fn admit(&mut self, now: Instant) {
+        let has_waited = !self.config.waits_for_all && now >= self.silent_until + self.config.token * 2;
         let is_complete = self.view.members.len() == self.config.votes.len();
         let here = || self.proposed_peers().filter(|heartbeat| heartbeat.view == self.view.id);
         let is_let_in = here().any(|heartbeat| heartbeat.is_admitted)
             && here().filter(|heartbeat| heartbeat.is_admitted).all(|heartbeat| heartbeat.is_unbound);
-        self.is_admitted |= is_complete || is_let_in;
+        self.is_admitted |= is_complete || is_let_in || has_waited;
     }
 
     fn count_votes(&mut self, now: Instant, out: &mut Vec<Action>) {
         if self.gives_votes(now) {
             self.votes.insert(self.me.node, now + self.config.token);
         }
-        let until = self.quorum_until().max(self.alone_until());
+        self.is_sole &= self.quorum_until() <= now;
+        let until = self.quorum_until().max(self.alone_until()).max(self.sole_until());
         let lease = WriteLease { view: self.view.id, until };
         if until > now && lease != self.write_lease {
             self.write_lease = lease;
@@ -570,6 +602,12 @@ impl Membership {
         mine.filter(|_| is_alone && is_gone).unwrap_or_default()
     }
 
+    /// The time until which all members of a sole view vote for this node. Zero in any other view.
+    fn sole_until(&self) -> Instant {
+        let vote = |member: &Member| self.votes.get(&member.node).copied().unwrap_or_default();
+        self.view.members.iter().map(vote).min().filter(|_| self.is_sole).unwrap_or_default()
+    }
+
     fn build_heartbeat(&self, now: Instant) -> Heartbeat {
         let mut entries = PeerEntries::default();
         entries.entry_mut(self.me).is_reachable = true;
@@ -595,6 +633,7 @@ impl Membership {
             is_leaving: self.is_leaving,
             is_admitted: self.is_admitted,
             is_unbound: self.vote_leases.are_within(now, &self.view.members),
+            is_sole: self.is_sole,
             weight: self.weight,
             entries: entries.0,
         }

@@ -73,6 +73,7 @@ const HAS_ACCEPTED: u32 = 1;
 const IS_LEAVING: u32 = 2;
 const IS_ADMITTED: u32 = 4;
 const IS_UNBOUND: u32 = 8;
+const IS_SOLE: u32 = 16;
 
 #[derive(FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned)]
 #[repr(C)]
@@ -135,6 +136,7 @@ impl Heartbeat {
                 (self.is_leaving, IS_LEAVING),
                 (self.is_admitted, IS_ADMITTED),
                 (self.is_unbound, IS_UNBOUND),
+                (self.is_sole, IS_SOLE),
             ]),
             weight: self.weight.into(),
             from: self.from.into(),
@@ -205,6 +207,7 @@ impl Heartbeat {
             is_leaving: has_flag(IS_LEAVING),
             is_admitted: has_flag(IS_ADMITTED),
             is_unbound: has_flag(IS_UNBOUND),
+            is_sole: has_flag(IS_SOLE),
             weight: header.weight.get(),
             entries,
         })

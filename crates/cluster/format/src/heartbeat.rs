@@ -25,6 +25,8 @@ pub struct Heartbeat {
     /// Every unexpired quorum vote that the heartbeat's sender has given went to a node in its current
     /// membership view.
     pub is_unbound: bool,
+    /// The sender's view needs no quorum, because all nodes outside it are off. Releases up to 0.2.0 ignore this.
+    pub is_sole: bool,
     /// The cost of moving the sender's resources. When the cluster splits evenly, the heavier partition is
     /// preferred.
     pub weight: u32,

@@ -156,11 +156,31 @@ impl Channels {
         Ok(link)
     }
 
-    /// The registered channels to other nodes.
-    fn links(&self) -> Vec<Arc<Link>> {
+    fn all_links(&self) -> Vec<Arc<Link>> {
         let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
         links.retain(|link| link.strong_count() > 0);
-        links.iter().filter_map(Weak::upgrade).filter(|link| !link.is_local).collect()
+        links.iter().filter_map(Weak::upgrade).collect()
+    }
+
+    /// The registered channels to other nodes.
+    fn links(&self) -> Vec<Arc<Link>> {
+        self.all_links().into_iter().filter(|link| !link.is_local).collect()
+    }
+
+    /// Whether a registered channel leads to one of these addresses.
+    pub fn is_linked(&self, addresses: &[SocketAddr]) -> bool {
+        self.all_links().iter().any(|link| addresses.iter().any(|address| address.ip() == link.peer))
+    }
+
+    /// Makes a trial connection to one of a node's addresses.
+    ///
+    /// # Errors
+    /// The last address with its failure.
+    pub fn probe(&self, addresses: &[SocketAddr]) -> Result<(), String> {
+        let attempt = |address: &SocketAddr| {
+            self.connect_without_linger(*address).map(drop).map_err(|why| format!("{address}: {why}"))
+        };
+        addresses.iter().fold(Err(String::new()), |outcome, address| outcome.or_else(|_| attempt(address)))
     }
 
     /// Closes the registered channels without TLS whenever this node's mode changes, so that they are negotiated again.

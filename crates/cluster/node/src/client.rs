@@ -14,6 +14,8 @@ pub enum CallError {
     Control(#[from] ControlError),
     #[error("{0}")]
     Refused(String),
+    #[error("unexpected reply from the cluster daemon")]
+    UnexpectedReply,
 }
 
 /// Sends a request to the local cluster daemon. A refusal is returned as an error.

@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
-use cluster_api::membership::Request;
+use cluster_api::membership::{Reply, Request};
 use cluster_conf::AUTHKEY;
 
-use crate::client::call_daemon;
+use crate::client::{CallError, call_daemon};
 use crate::witness_disk::WitnessDisk;
 use crate::{daemon, fence_peer, key};
 
@@ -32,10 +32,17 @@ enum Command {
         #[arg(long, requires = "corosync")]
         dlm_controld: bool,
     },
-    /// Confirm that a lost node is powered off. Check first: if it is not, both nodes may write
+    /// Confirm that absent nodes are powered off. Check first: if one is not, it may still write
+    ///
+    /// Once all absent nodes are confirmed, this partition continues even without quorum. If they could form a quorum
+    /// of their own after a start, and the cluster has fence devices, that needs --stay-off.
     ConfirmOff {
-        /// The lost node's `nodeid`
-        node: u32,
+        /// Promise to start them only where they can reach this node. Otherwise they may write beside it before they fence it
+        #[arg(long)]
+        stay_off: bool,
+        /// The name or `nodeid` of each node
+        #[arg(required = true, value_name = "NODE")]
+        nodes: Vec<String>,
     },
     /// DRBD's fence-peer handler: exit with 7 as soon as the peer can no longer write
     ///
@@ -95,6 +102,22 @@ fn exit_status(name: &str, result: Result<(), impl Display>) -> ExitCode {
     }
 }
 
+/// Confirms nothing unless all of `nodes` are configured.
+fn confirm_off(nodes: &[String], stay_off: bool) -> Result<(), CallError> {
+    let Reply::Status(status) = call_daemon(&Request::Status)? else {
+        return Err(CallError::UnexpectedReply);
+    };
+    let names: Vec<&str> = status.nodes.iter().map(|node| &*node.name).collect();
+    let id = |node: &String| {
+        let unknown =
+            || CallError::Refused(format!("`{node}` is not configured; the nodes are {}", names.join(", ")));
+        status.find(node).map(|found| found.id).ok_or_else(unknown)
+    };
+    let ids: Vec<u32> = nodes.iter().map(id).collect::<Result<_, _>>()?;
+    let mut requests = ids.into_iter().map(Request::Fenced).chain(stay_off.then_some(Request::StayOff));
+    requests.try_for_each(|request| call_daemon(&request).map(drop))
+}
+
 /// Runs `lockstep cluster` with the arguments that follow the command name.
 pub fn cluster(args: Vec<OsString>) -> ExitCode {
     match parse(args) {
@@ -104,8 +127,8 @@ pub fn cluster(args: Vec<OsString>) -> ExitCode {
         Ok(CommandLine { command: Command::FencePeer }) => {
             fence_peer::run().unwrap_or_else(|why| exit_status("cluster", Err(why)))
         }
-        Ok(CommandLine { command: Command::ConfirmOff { node } }) => {
-            exit_status("cluster", call_daemon(&Request::Fenced(node)).map(drop))
+        Ok(CommandLine { command: Command::ConfirmOff { nodes, stay_off } }) => {
+            exit_status("cluster", confirm_off(&nodes, stay_off))
         }
         Ok(CommandLine { command: Command::MakeWitness { device, force } }) => {
             let made = daemon::load_settings(Path::new("/"))

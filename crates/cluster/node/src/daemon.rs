@@ -148,7 +148,8 @@ pub fn run_node(has_corosync: bool, has_dlm_controld: bool) -> Result<(), Daemon
         let locked = scope
             .spawn(|| dlm_server.serve_with_roles(roles::locks, |_, request| dlm.handle_request(request)));
         scope.spawn(move || node.fence_lost(losses, shutdown));
-        scope.spawn(|| node.persist_views(&view_store, shutdown));
+        scope.spawn(move || node.persist_views(view_store, shutdown));
+        scope.spawn(|| node.watch_connections(&channels, shutdown));
         for listener in &listeners {
             scope.spawn(|| resources.listen(listener, shutdown));
         }
@@ -217,6 +218,9 @@ fn register_status(
     observe::serve(observe::Program::Cluster, "", move || {
         let (mut cluster, name) = (node.report(), |address| node.name_at(address));
         channels.report(&mut cluster, name);
+        if let Some(why) = resources.unsaved_cib() {
+            cluster.raise_for(&observe::condition::CLUSTER_STATE_UNSAVED, "configuration", why);
+        }
         [vec![cluster], resources.report(), dlm.report(name)].concat()
     })
 }

@@ -11,6 +11,7 @@ use cluster_manager_api::{self as manager, Level};
 use cluster_model::{Attributes, Configuration, Primitive, evaluate};
 use control::Client;
 use drbd_api::status::ResourceStatus;
+use os::host::is_same_host;
 
 use crate::client::{CONNECT_TIMEOUT, CallError, call_daemon};
 use crate::drbd_lease;
@@ -51,10 +52,8 @@ const PACEMAKERS_CIBADMIN: &str = "/usr/sbin/cibadmin";
 pub enum FencePeerError {
     #[error("DRBD_PEER is not set: this command is meant to be run as drbd.conf's fence-peer handler")]
     NoPeer,
-    #[error("the DRBD peer {0} is not a node in corosync.conf")]
+    #[error("the DRBD peer {0} is not a node in corosync.conf; run `lockstep lint`")]
     UnknownPeer(String),
-    #[error("unexpected reply from the cluster daemon")]
-    UnexpectedReply,
     #[error("timed out: the peer is still a cluster member, or this node has no quorum; check `crm status`")]
     TimedOut,
     #[error(transparent)]
@@ -97,7 +96,7 @@ pub fn run() -> Result<ExitCode, FencePeerError> {
                 }
                 is_fenced
             }
-            (Ok(_), _) => return Err(FencePeerError::UnexpectedReply),
+            (Ok(_), _) => return Err(CallError::UnexpectedReply.into()),
             (Err(_), Some(peer)) if Path::new(PACEMAKERS_CIBADMIN).exists() => {
                 // Pacemaker does not answer during a DC election.
                 query_pacemaker().is_some_and(|cib| is_clean_down(&cib, peer))
@@ -187,8 +186,11 @@ fn is_out<'a>(
     address: Option<&str>,
 ) -> Result<(&'a NodeStatus, bool), FencePeerError> {
     let is = |what: &str| Some(what) == name || Some(what) == address;
-    let peer =
-        status.nodes.iter().find(|node| is(&node.name) || node.links.iter().any(|(address, _)| is(address)));
+    let others = || status.nodes.iter().filter(|node| node.id != status.node);
+    let exact = others().find(|node| is(&node.name) || node.links.iter().any(|(address, _)| is(address)));
+    let similar: Vec<&NodeStatus> =
+        others().filter(|node| name.is_some_and(|name| is_same_host(name, &node.name))).collect();
+    let peer = exact.or(similar.first().copied().filter(|_| similar.len() == 1));
     let peer =
         peer.ok_or_else(|| FencePeerError::UnknownPeer(name.or(address).unwrap_or_default().to_owned()))?;
     Ok((peer, !peer.is_member && status.write_lease_ms.is_some()))
@@ -238,8 +240,7 @@ mod tests {
             expected_votes: 3,
             quorum: 2,
             write_lease_ms,
-            two_node: false,
-            waits_for_all: false,
+            ..Status::default()
         };
         let is_out =
             |status: &Status, name, address| is_out(status, name, address).ok().map(|(_, is_out)| is_out);
@@ -247,7 +248,10 @@ mod tests {
         assert_eq!(is_out(&status(false, Some(1)), None, Some("10.0.0.1")), Some(true));
         assert_eq!(is_out(&status(false, None), Some("drbd1"), None), Some(false));
         assert_eq!(is_out(&status(true, Some(1)), Some("drbd1"), None), Some(false));
-        assert!(is_out(&status(false, Some(1)), Some("web"), None).is_none());
+        assert_eq!(is_out(&status(false, Some(1)), Some("DRBD1.example.org"), Some("10.0.1.1")), Some(true));
+        for stranger in ["web", "drbd0.example.org"] {
+            assert!(is_out(&status(false, Some(1)), Some(stranger), None).is_none());
+        }
 
         let is_overdue = |status: &Status, waited_s| {
             is_overdue(

@@ -33,6 +33,7 @@ mod peer_tls;
 mod real_time;
 mod resources;
 mod roles;
+mod saver;
 mod shared_library;
 mod view_store;
 mod watchdog;

@@ -12,7 +12,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use units::Instant;
 
 use crate::clock::now;
-use crate::wire::{Codec, HeartbeatReceiver};
+use crate::wire::{Codec, DecodeError, HeartbeatReceiver};
 
 /// The size of the receive buffer, which is larger than any heartbeat.
 pub const DATAGRAM_BYTES_MAX: usize = 16 << 10;
@@ -61,6 +61,8 @@ struct ReceiveState {
     receiver: HeartbeatReceiver,
     /// When the latest valid heartbeat arrived from each address.
     last_received: BTreeMap<IpAddr, Instant>,
+    /// When the latest datagram with another key or configuration arrived from each node's address.
+    last_rejected: BTreeMap<IpAddr, Instant>,
 }
 
 /// Binds a socket to each of a node's addresses that is local. Without `binds_port`, an ephemeral port is
@@ -117,7 +119,11 @@ impl Links {
             StartError::NotANode(names.join(", "))
         })?;
         let receiver = HeartbeatReceiver::new(others.values().flatten().copied());
-        let receive_state = Mutex::new(ReceiveState { receiver, last_received: BTreeMap::new() });
+        let receive_state = Mutex::new(ReceiveState {
+            receiver,
+            last_received: BTreeMap::new(),
+            last_rejected: BTreeMap::new(),
+        });
         Ok((id, Self { own, others, codec, receive_state }))
     }
 
@@ -160,6 +166,9 @@ impl Links {
                         state.last_received.insert(from.ip(), now());
                         return Ok(heartbeat);
                     }
+                    if state.receiver.refusal(from.ip()).is_some() {
+                        state.last_rejected.insert(from.ip(), now());
+                    }
                 }
                 Err(why) if is_transient(&why) => {}
                 Err(why) => return Err(why),
@@ -179,6 +188,20 @@ impl Links {
             Some(addresses) => addresses.iter().map(is_up).collect(),
             None => (0..LINKS_MAX).map(|link| self.own.contains_key(&link)).collect(),
         }
+    }
+
+    /// Why the heartbeats that `node` has sent during the last `within` were rejected.
+    pub fn rejection(&self, node: u32, within: Duration) -> Option<DecodeError> {
+        let state = self.receive_state();
+        let is_recent =
+            |address: &IpAddr| state.last_rejected.get(address).is_some_and(|at| now().since(*at) < within);
+        let addresses = self.others.get(&node)?.iter().map(SocketAddr::ip);
+        addresses.filter(is_recent).find_map(|address| state.receiver.refusal(address))
+    }
+
+    /// Whether another node has sent heartbeats during the last `within`, even unacceptable ones.
+    pub fn is_heard(&self, node: u32, within: Duration) -> bool {
+        self.link_states(node, within).contains(&true) || self.rejection(node, within).is_some()
     }
 
     /// The addresses on which this node's links are bound.

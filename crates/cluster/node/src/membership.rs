@@ -63,6 +63,14 @@ impl MembershipBackend {
         }
     }
 
+    /// The built-in state machine, unless Corosync provides the membership.
+    pub fn builtin(&self) -> Option<&Membership> {
+        match self {
+            Self::Builtin(builtin) => Some(builtin),
+            Self::Corosync(_) => None,
+        }
+    }
+
     /// Whether `member` has left cleanly or was fenced.
     pub fn is_gone(&self, member: Member) -> bool {
         match self {

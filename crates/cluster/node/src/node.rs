@@ -4,8 +4,11 @@
 mod absences;
 mod admin;
 mod corosync;
+mod exclusion;
 mod fencing;
 mod report;
+mod unblocking;
+mod views;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -29,10 +32,11 @@ use crate::channel::Channels;
 use crate::clock::now;
 use crate::links::{Links, StartError};
 use crate::membership::{MembershipBackend, is_lease_valid};
-use crate::view_store::ViewStore;
 use crate::wire::Codec;
 use absences::Absences;
+use exclusion::Exclusions;
 use fencing::{Fencer, FencingState};
+use unblocking::Unblocking;
 
 pub use absences::{AbsenceState, AbsenceStates};
 pub use corosync::{CONTROLD_GROUP, DAEMON_GROUP};
@@ -86,6 +90,8 @@ pub struct MembershipStatus {
     pub may_fence: bool,
     /// After a node is lost, there is no write lease until that node is fenced.
     pub waits_for_fencing: bool,
+    /// Corosync would call the partition quorate, although it has no write lease before that fencing.
+    pub is_quorate_until_fencing: bool,
     /// What this node knows about each configured node that is not a cluster member now, such as whether it
     /// may still run resources.
     pub absence_states: AbsenceStates,
@@ -120,6 +126,11 @@ struct State {
     fencing: FencingState,
     /// The unsupported or invalid settings in the stored CIB.
     findings: Vec<Finding>,
+    unblocking: Unblocking,
+    exclusions: Exclusions,
+    installed_at: Instant,
+    /// Why the latest view with a write lease is not on this node's disk.
+    unsaved_view: Option<String>,
 }
 
 impl Node {
@@ -169,6 +180,10 @@ impl Node {
             options: ClusterOptions::default(),
             fencing: FencingState::default(),
             findings: Vec::new(),
+            unblocking: Unblocking::default(),
+            exclusions: Exclusions::new(id, &settings.config()),
+            installed_at: now(),
+            unsaved_view: None,
         };
         let (state, changed) = (Mutex::new(state), Condvar::new());
         let (is_silent, fencer) = (AtomicBool::new(false), Fencer::new(channels));
@@ -204,6 +219,7 @@ impl Node {
                 }
             };
             let heartbeat = self.links.receive(wait.max(Duration::from_millis(1)))?;
+            let heartbeat = heartbeat.filter(|it| !self.state().exclusions.contains(it.from.node));
             self.handle(heartbeat.map_or(Event::Timeout, Event::Heartbeat));
         }
         for _ in 0..if self.is_silent() { 0 } else { LEAVE_HEARTBEATS } {
@@ -214,17 +230,32 @@ impl Node {
     }
 
     fn handle(&self, event: Event) {
-        self.drive(|backend, now, out| {
-            if let MembershipBackend::Builtin(own) = backend {
-                own.handle(now, event, out);
-            }
-        });
+        self.handle_if(|_| true, event);
+    }
+
+    /// No view is installed between the check and the event.
+    fn handle_if(&self, applies: impl FnOnce(&State) -> bool, event: Event) {
+        let state = self.state();
+        if applies(&state) {
+            self.drive_locked(state, |backend, now, out| {
+                if let MembershipBackend::Builtin(own) = backend {
+                    own.handle(now, event, out);
+                }
+            });
+        }
     }
 
     /// Applies `step` to the membership state machine, and performs the resulting actions.
     fn drive(&self, step: impl FnOnce(&mut MembershipBackend, Instant, &mut Vec<Action>)) {
+        self.drive_locked(self.state(), step);
+    }
+
+    fn drive_locked(
+        &self,
+        mut state: MutexGuard<'_, State>,
+        step: impl FnOnce(&mut MembershipBackend, Instant, &mut Vec<Action>),
+    ) {
         let mut actions = Vec::new();
-        let mut state = self.state();
         let before = state.backend.view().members.clone();
         let summary = |state: &State| {
             (
@@ -239,7 +270,9 @@ impl Node {
         for action in actions {
             match action {
                 Action::Send(heartbeat) if matches!(state.backend, MembershipBackend::Builtin(_)) => {
-                    self.links.send(&heartbeat)
+                    if !state.exclusions.is_withdrawn() {
+                        self.links.send(&heartbeat);
+                    }
                 }
                 Action::Send(heartbeat) => state.corosync_outbox.push(heartbeat),
                 Action::Install { view, was_evicted } => {
@@ -250,6 +283,7 @@ impl Node {
                         "cluster membership changed"
                     );
                     state.fencing.install_view(&members);
+                    (state.unblocking, state.installed_at) = (Unblocking::default(), now());
                     state.absences.install(&before, &view.members);
                     state.awaited.retain(|node| view.members.iter().all(|member| member.node != *node));
                     if was_evicted {
@@ -306,32 +340,6 @@ impl Node {
         }
     }
 
-    /// Saves the id of each membership view that gets a write lease to disk, and only then activates the
-    /// lease. After a restart, this node may be the only one that can tell others about that view.
-    pub fn persist_views(&self, store: &ViewStore, shutdown: &AtomicBool) {
-        while !shutdown.load(Relaxed) {
-            let is_persisted = |state: &mut State| {
-                state.backend.last_write_view().is_none_or(|view| view == state.persisted_view)
-            };
-            let waited = self.changed.wait_timeout_while(self.state(), POLL_INTERVAL, is_persisted);
-            let last_write_view = waited.unwrap_or_else(PoisonError::into_inner).0.backend.last_write_view();
-            let Some(view) = last_write_view.filter(|view| *view != self.state().persisted_view) else {
-                continue;
-            };
-            if let Err(why) = store.write(&[view]) {
-                tracing::error!(%why, "cannot save the membership view; writes stay blocked until it is saved. Check /var/lib/corosync");
-                std::thread::sleep(POLL_INTERVAL);
-                continue;
-            }
-            let mut state = self.state();
-            state.persisted_view = view;
-            state.activate_pending_lease();
-            drop(state);
-            self.handle(Event::Persisted(view));
-            self.changed.notify_all();
-        }
-    }
-
     /// A snapshot of the current view, quorum and write lease.
     pub fn membership(&self) -> MembershipStatus {
         self.membership_of(&self.state())
@@ -354,8 +362,18 @@ impl Node {
             evictions: state.eviction_count,
             may_fence: state.may_fence(),
             waits_for_fencing: state.backend.waits_for_fencing(),
+            is_quorate_until_fencing: self.is_quorate_until_fencing(state),
             absence_states: state.absences.states(),
         }
+    }
+
+    fn is_quorate_until_fencing(&self, state: &State) -> bool {
+        let State { backend, absences, write_lease, .. } = state;
+        backend.waits_for_fencing()
+            && backend.may_fence()
+            && (self.settings.two_node || backend.builtin().is_none())
+            && !is_lease_valid(backend.view(), now(), write_lease)
+            && absences.states().values().any(|absence| *absence < AbsenceState::Left)
     }
 
     /// Waits until the membership status differs from `before` or the timeout expires, and returns the
@@ -478,20 +496,6 @@ impl Node {
     fn name(&self, member: Member) -> String {
         let node = self.settings.nodes.iter().find(|node| node.id == member.node);
         node.map_or_else(|| member.node.to_string(), |node| node.name.clone())
-    }
-}
-
-impl State {
-    /// Activates the pending write lease once the membership view that granted it has been saved to disk.
-    /// With Corosync no view is saved, so the lease is activated at once.
-    fn activate_pending_lease(&mut self) {
-        let (own, remembered) = (self.backend.last_write_view().is_some(), self.persisted_view);
-        if let Some(lease) = self.pending_lease.take_if(|lease| !own || lease.view == remembered) {
-            if self.write_lease.view != lease.view {
-                tracing::info!("quorum acquired: this node holds a write lease");
-            }
-            self.write_lease = lease;
-        }
     }
 }
 

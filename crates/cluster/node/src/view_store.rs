@@ -30,6 +30,10 @@ impl ViewStore {
         Self(root.join("var/lib/corosync").join(format!("lockstep-{role}")))
     }
 
+    pub fn path(&self) -> &Path {
+        &self.0
+    }
+
     /// Reads exactly `COUNT` saved view ids. If the file does not exist yet, they are all the default id.
     ///
     /// # Errors
@@ -54,9 +58,19 @@ impl ViewStore {
         let mut text: Vec<u8> = Vec::new();
         writeln!(text, "{MAGIC}")?;
         for ViewId { number, coordinator: Member { node, incarnation } } in views {
-            writeln!(text, "{number} {node} {incarnation}")?;
+            writeln!(text, "{number:020} {node:010} {incarnation:020}")?;
         }
         atomic_file::replace(&self.0, &text, DEFAULT_MODE, Durability::Synced)
+            .or_else(|why| self.overwrite(&text).map_err(|_| why))
+    }
+
+    /// Needs no free space. It is atomic because the text has a fixed length, within one sector.
+    fn overwrite(&self, text: &[u8]) -> io::Result<()> {
+        let mut file = fs::File::options().write(true).open(&self.0)?;
+        if file.metadata()?.len() != text.len() as u64 {
+            return Err(io::ErrorKind::InvalidData.into());
+        }
+        file.write_all(text).and_then(|()| file.sync_data())
     }
 }
 

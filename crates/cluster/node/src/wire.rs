@@ -60,6 +60,11 @@ impl HeartbeatReceiver {
         Self { known: known.into_iter().map(|address| address.ip()).collect(), refused: BTreeMap::new() }
     }
 
+    /// Why the last datagram from this address was rejected, if it was.
+    pub fn refusal(&self, from: IpAddr) -> Option<DecodeError> {
+        self.refused.get(&from).copied()
+    }
+
     /// Returns the heartbeat in a datagram, or `None` if the datagram is rejected.
     pub fn decode(&mut self, codec: &Codec, datagram: &[u8], from: SocketAddr) -> Option<Heartbeat> {
         // A dual-stack socket reports IPv4 senders as IPv4-mapped IPv6 addresses.

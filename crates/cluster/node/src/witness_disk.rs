@@ -99,6 +99,9 @@ pub fn poll(disk: &WitnessDisk, node: &Node) {
     let Some(mut lease) = node.disk_lease() else { return };
     let mut last_error = String::new();
     loop {
+        while node.is_withdrawn() {
+            std::thread::sleep(node.heartbeat_interval());
+        }
         let began = now();
         let result = disk.read().and_then(|record| {
             let (view, weight) = node.view();

@@ -55,11 +55,7 @@ fn show_status(status: &Status) -> String {
         ("Node votes", own.map_or(0, |node| node.votes).to_string()),
         (
             "Quorum",
-            format!(
-                "{}{}",
-                status.quorum,
-                if status.write_lease_ms.is_some() { "" } else { " Activity blocked" }
-            ),
+            format!("{}{}", status.quorum, if status.is_quorate() { "" } else { " Activity blocked" }),
         ),
         ("Flags", if status.two_node { "2node".to_owned() } else { String::new() }),
         ("Node name", own.map(|node| node.name.clone()).unwrap_or_default()),

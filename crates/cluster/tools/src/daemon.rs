@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use cluster_api::membership;
 use cluster_cib::{EditError, NewFindings};
 use control::{Client, ControlError};
 
@@ -40,6 +41,15 @@ impl RequestError {
             Self::Refused(why) => why.contains("changed concurrently") || why.contains("still forming"),
             _ => false,
         }
+    }
+}
+
+/// Sends a request that returns nothing to the membership socket.
+pub fn change_membership(request: &membership::Request) -> Result<(), RequestError> {
+    match connect(&cluster_conf::socket())?.call(request)? {
+        membership::Reply::Done => Ok(()),
+        membership::Reply::Refused(why) => Err(RequestError::Refused(why)),
+        _ => Err(RequestError::UnexpectedReply),
     }
 }
 

@@ -241,7 +241,7 @@ fn list(lockspace_list: &[LockspaceStatus]) -> String {
 
 fn nodes(status: &Status, now_s: u64) -> String {
     let (_, ring) = status.view;
-    let is_quorate = u8::from(status.write_lease_ms.is_some());
+    let is_quorate = u8::from(status.is_quorate());
     let mut text = format!(
         "cluster nodeid {} quorate {is_quorate} ring seq {ring} {ring}\ndaemon now {now_s} fence_pid 0 \n",
         status.node

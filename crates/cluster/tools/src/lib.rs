@@ -7,6 +7,7 @@ mod attrd_updater;
 mod cfgtool;
 mod cibadmin;
 mod cman_tool;
+mod cmapctl;
 mod crm;
 mod crm_attribute;
 mod crm_failcount;
@@ -45,6 +46,7 @@ pub use attrd_updater::{attrd_updater, command_line as attrd_updater_command_lin
 pub use cfgtool::{command_line as cfgtool_command_line, corosync_cfgtool};
 pub use cibadmin::{cibadmin, command_line as cibadmin_command_line};
 pub use cman_tool::{cman_tool, command_line as cman_tool_command_line};
+pub use cmapctl::{command_line as cmapctl_command_line, corosync_cmapctl};
 pub use crm::{command_line as crm_command_line, crm};
 pub use crm_attribute::{
     command_line as crm_attribute_command_line, crm_attribute, crm_master, crm_standby,

@@ -1,13 +1,16 @@
-//! `corosync-quorumtool`: shows membership and quorum in Corosync's format.
+//! `corosync-quorumtool`: shows membership and quorum in Corosync's format, and lowers the expected votes.
 
 use std::ffi::OsString;
 use std::fmt::Write;
 use std::process::ExitCode;
+use std::time::Duration;
 
-use clap::{CommandFactory, Parser};
-use cluster_api::membership::Status;
+use clap::{CommandFactory, Parser, ValueEnum};
+use cluster_api::membership::{NodeStatus, Request, Status};
 
-use crate::status;
+use crate::{daemon, exit_status, status};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Show cluster membership and quorum
 #[derive(Parser)]
@@ -23,6 +26,54 @@ struct CommandLine {
     /// Show addresses instead of node names
     #[arg(short = 'i')]
     with_addresses: bool,
+    /// With -i, show the addresses of all links
+    #[arg(short = 'a')]
+    with_all_links: bool,
+    /// Always show the column of the quorum device, for parsers
+    #[arg(short = 'p')]
+    is_parsable: bool,
+    /// Show node ids in hexadecimal
+    #[arg(short = 'H')]
+    is_hexadecimal: bool,
+    /// The order of the nodes
+    #[arg(short = 'o', default_value = "a")]
+    order: Order,
+    /// Show the status again whenever it changes
+    #[arg(short = 'm', conflicts_with = "list")]
+    monitors: bool,
+    /// Let a partition without quorum continue, because the absent nodes are off. Those that can be fenced are fenced first
+    #[arg(short = 'e', value_name = "VOTES", value_parser = clap::value_parser!(u32).range(1..))]
+    expected_votes: Option<u32>,
+    /// Unsupported: votes change only in corosync.conf
+    #[arg(short = 'v', value_name = "VOTES", value_parser = refuse_votes)]
+    votes: Option<u32>,
+    /// Unsupported, like -v
+    #[arg(short = 'n', value_name = "NODEID", value_parser = refuse_votes)]
+    node: Option<u32>,
+    /// Unsupported: remove the witness from corosync.conf instead
+    #[arg(short = 'f')]
+    unregisters_device: bool,
+}
+
+#[derive(Clone, Copy, Eq, PartialEq, ValueEnum)]
+enum Order {
+    /// The membership's own, which is by id
+    #[value(name = "a")]
+    Membership,
+    #[value(name = "n")]
+    Name,
+    #[value(name = "i")]
+    Id,
+}
+
+fn refuse_votes(_: &str) -> Result<u32, &'static str> {
+    Err("changing a node's votes is unsupported; set quorum_votes in corosync.conf")
+}
+
+impl CommandLine {
+    fn id(&self, node: u32) -> String {
+        if self.is_hexadecimal { format!("{node:#010x}") } else { node.to_string() }
+    }
 }
 
 /// The clap definition of `corosync-quorumtool`, for manual pages and completions.
@@ -30,26 +81,41 @@ pub fn command_line() -> clap::Command {
     CommandLine::command()
 }
 
+const PROGRAM: &str = "corosync-quorumtool";
+
 /// The exit status when the partition has no quorum.
 const NOT_QUORATE: u8 = 2;
 
 pub fn corosync_quorumtool(args: Vec<OsString>) -> ExitCode {
     let options: CommandLine = cli::parse(args, 1);
-    let Some(status) = status() else {
-        eprintln!("Cannot initialize CMAP service");
-        return ExitCode::FAILURE;
-    };
-    if options.list && !options.status {
-        print!("\n{}", members(&status, options.with_addresses));
-        return ExitCode::SUCCESS;
+    if options.unregisters_device {
+        return exit_status(PROGRAM, Err("-f is unsupported; remove the quorum device from corosync.conf"));
     }
-    let date = jiff::Zoned::now().strftime("%a %b %e %H:%M:%S %Y").to_string();
-    print!("{}\n{}", quorum(&status, &date), members(&status, options.with_addresses));
-    if status.write_lease_ms.is_some() { ExitCode::SUCCESS } else { ExitCode::from(NOT_QUORATE) }
+    if let Some(votes) = options.expected_votes {
+        return exit_status(PROGRAM, daemon::change_membership(&Request::ExpectVotes(votes)));
+    }
+    let mut shown: String = String::new();
+    while let Some(status) = status() {
+        if options.list && !options.status {
+            print!("\n{}", members(&status, &options));
+            return ExitCode::SUCCESS;
+        }
+        let report =
+            |date: &str| format!("{}\n{}", quorum(&status, date, &options), members(&status, &options));
+        if std::mem::replace(&mut shown, report("")) != shown {
+            print!("{}", report(&jiff::Zoned::now().strftime("%a %b %e %H:%M:%S %Y").to_string()));
+        }
+        if !options.monitors {
+            return if status.is_quorate() { ExitCode::SUCCESS } else { ExitCode::from(NOT_QUORATE) };
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+    eprintln!("Cannot initialize CMAP service");
+    ExitCode::FAILURE
 }
 
-fn quorum(status: &Status, date: &str) -> String {
-    let is_quorate = status.write_lease_ms.is_some();
+fn quorum(status: &Status, date: &str, options: &CommandLine) -> String {
+    let is_quorate = status.is_quorate();
     let members = || status.nodes.iter().filter(|node| node.is_member);
     let (total, quorum) = (status.total_votes(), status.needed_votes());
     let mut flags = String::new();
@@ -77,24 +143,41 @@ fn quorum(status: &Status, date: &str) -> String {
          Quorum:           {quorum} {}\n\
          Flags:            {flags}\n",
         members().count(),
-        status.node,
+        options.id(status.node),
         if is_quorate { "Yes" } else { "No" },
         if is_quorate { " " } else { "Activity blocked" },
         expected = status.expected_votes,
     )
 }
 
-fn members(status: &Status, with_addresses: bool) -> String {
-    let mut text =
-        format!("Membership information\n----------------------\n{:>10} {:>10} Name\n", "Nodeid", "Votes");
-    for node in status.nodes.iter().filter(|node| node.is_member) {
-        let name = if with_addresses { &node.links[0].0 } else { &node.name };
+fn members(status: &Status, options: &CommandLine) -> String {
+    let column = |text: &str| if options.is_parsable { format!("{text:>10} ") } else { String::new() };
+    let mut text = format!(
+        "Membership information\n----------------------\n{:>10} {:>10} {}Name\n",
+        "Nodeid",
+        "Votes",
+        column("Qdevice")
+    );
+    let device: &str = match (status.witness_votes, status.has_witness) {
+        (None, _) => "NR",
+        (Some(_), true) => "A,V,NMW",
+        (Some(_), false) => "NA,NV,NMW",
+    };
+    let mut nodes: Vec<&NodeStatus> = status.nodes.iter().filter(|node| node.is_member).collect();
+    if options.order == Order::Name {
+        nodes.sort_by_key(|node| &node.name);
+    }
+    for node in nodes {
+        let shown: usize = if options.with_all_links { node.links.len() } else { 1 };
+        let addresses: Vec<&str> = node.links.iter().take(shown).map(|(address, _)| &**address).collect();
+        let name: String = if options.with_addresses { addresses.join(",") } else { node.name.clone() };
         let local = if node.id == status.node { " (local)" } else { "" };
         // Writing to a String does not fail.
-        let _ = writeln!(text, "{:>10} {:>10} {name}{local}", node.id, node.votes);
+        let _ =
+            writeln!(text, "{:>10} {:>10} {}{name}{local}", options.id(node.id), node.votes, column(device));
     }
     if let Some(votes) = status.witness_votes.filter(|_| status.has_witness) {
-        let _ = writeln!(text, "{:>10} {votes:>10} Qdevice", 0);
+        let _ = writeln!(text, "{:>10} {votes:>10} {}Qdevice", options.id(0), column(""));
     }
     text
 }
@@ -103,7 +186,7 @@ fn members(status: &Status, with_addresses: bool) -> String {
 mod tests {
     use cluster_api::membership::{NodeStatus, NodeTimes, Status};
 
-    use super::{members, quorum};
+    use super::{CommandLine, members, quorum};
 
     /// The output of Corosync 3.1.7's `corosync-quorumtool` on the first of two nodes, when the second has
     /// never joined.
@@ -132,8 +215,15 @@ mod tests {
             write_lease_ms: None,
             two_node: true,
             waits_for_all: true,
+            ..Status::default()
         };
-        let output = format!("{}\n{}", quorum(&status, "Mon Dec 21 12:31:15 2026"), members(&status, false));
+        let options = |line: &str| <CommandLine as clap::Parser>::parse_from(line.split(' '));
+        let parsable =
+            "    Nodeid      Votes    Qdevice Name\n0x00000001          1         NR alpha (local)\n";
+        assert!(members(&status, &options("tool -pH")).ends_with(parsable));
+        let plain = options("tool");
+        let output =
+            format!("{}\n{}", quorum(&status, "Mon Dec 21 12:31:15 2026", &plain), members(&status, &plain));
         // The golden file has no trailing spaces.
         assert!(output.lines().map(str::trim_end).eq(ALONE.lines()), "{output}");
     }

@@ -160,11 +160,7 @@ fn find_node(wanted: &str, is_id: bool) -> Result<NodeStatus, Failure> {
 }
 
 fn confirm(node: &str) -> Result<(), Failure> {
-    let request: membership::Request = membership::Request::Fenced(find_node(node, false)?.id);
-    match daemon::connect(&cluster_conf::socket())?.call(&request).map_err(RequestError::from)? {
-        membership::Reply::Refused(why) => Err(RequestError::Refused(why).into()),
-        _ => Ok(()),
-    }
+    Ok(daemon::change_membership(&membership::Request::Fenced(find_node(node, false)?.id))?)
 }
 
 fn history(arguments: &Arguments, node: Option<&str>) -> Result<Report, Failure> {

@@ -111,15 +111,14 @@ codes! {
     CLUSTER_NO_QUORUM: Critical "cluster-no-quorum"
         "This node may not write: its partition lacks votes, or a lost node is not yet known to be off. \
          Mirrors and GFS2 wait, and resources are stopped."
-        "Bring back the missing nodes (`corosync-quorumtool`). If one is certainly off: `lockstep cluster \
-         confirm-off NODEID`.";
+        "Bring back the missing nodes. If they are certainly off, confirm that: `{unblock_command}`.";
     CLUSTER_NODE_DOWN: Warning "cluster-node-down"
         "A configured node is not a member of the cluster."
         "Check that {item} is on and reachable, and run `lockstep status` there.";
     CLUSTER_NODE_UNCLEAN: Critical "cluster-node-unclean"
         "A node was lost and has not been fenced. Its resources may still be active there, so they start nowhere \
          else."
-        "Wait for fencing, or turn {item} off yourself and run `lockstep cluster confirm-off NODEID`.";
+        "Wait for fencing, or turn {item} off yourself and run `lockstep cluster confirm-off {item}`.";
     CLUSTER_LINK_DOWN: Warning "cluster-link-down"
         "A member's heartbeats do not arrive on one of its redundant links."
         "Check the network to {item}; `corosync-cfgtool -s` lists the links.";
@@ -129,7 +128,21 @@ codes! {
     CLUSTER_FENCING_FAILED: Critical "cluster-fencing-failed"
         "A node could not be fenced. Recovery may be waiting for that."
         "Repair the fence device, or turn {item} off yourself and run `lockstep cluster confirm-off \
-         NODEID`.";
+         {item}`.";
+    CLUSTER_NODE_REJECTED: Critical "cluster-node-rejected"
+        "A node is running with another key or other quorum settings, so it cannot be a member."
+        "Give {item} the same /etc/corosync/authkey and corosync.conf, and run `systemctl restart corosync` there.";
+    CLUSTER_NODE_UNCONNECTED: Critical "cluster-node-unconnected"
+        "A node sends heartbeats, but its TCP port is filtered or TLS fails. It is excluded if a quorum remains. \
+         Otherwise no resource is recovered."
+        "Open that port on {item}, or compare `lockstep tls status` on both nodes. It then joins by itself.";
+    CLUSTER_STATE_UNSAVED: Critical "cluster-state-unsaved"
+        "The disk of /var/lib is full, read-only or hung. The node works from memory, but gets no write lease \
+         while a lost node is not fenced."
+        "Free space or repair the disk; see `df /var/lib/corosync /var/lib/pacemaker`. The daemon keeps trying.";
+    CLUSTER_WAITING_FOR_NODE: Critical "cluster-waiting-for-node"
+        "A member cannot save the membership while a lost node is not fenced. No resource is recovered meanwhile."
+        "Run `lockstep status` on {item}.";
     WITNESS_NODE_SILENT: Warning "witness-node-silent"
         "The witness receives no heartbeats from a configured node."
         "Check the network to {item}, and run `lockstep status` there.";

@@ -39,7 +39,7 @@ fn the_page_of_conditions_is_current() {
     let mut page = "# Conditions\n\n<!-- Generated from crates/platform/observe/src/condition.rs. -->\n\n\
         Every problem that [`lockstep status`](status.md) and [`lockstep events`](events.md) report has one of these codes.\n\
         `lockstep status --explain CODE` prints the same text. In a real report the names in capitals are filled in,\n\
-        except for NODEID and FILE, which are your choice.\n".to_owned();
+        except for FILE, which is your choice.\n".to_owned();
     for code in condition::ALL {
         let (severity, action) = (code.severity, code.general_action());
         page +=

@@ -10,7 +10,9 @@ use testing_lab::{TestLab, can_run};
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 const QUORATE: &str = "corosync-quorumtool -s | grep -q '^Quorate: *Yes'";
-const BLOCKED: &str = "corosync-quorumtool -s | grep -q 'Activity blocked'";
+const MAY_WRITE: &str = "lockstep status | grep -q '  quorate, '";
+/// As with Corosync, one of two nodes keeps its quorum. It has no write lease, though.
+const AWAITS_FENCING: &str = "corosync-quorumtool -s && lockstep status | grep -q 'b may still be writing'";
 
 const NODES: [(&str, &str); 2] = [("a", "10.1.0.2"), ("b", "10.1.0.3")];
 
@@ -86,11 +88,11 @@ fn two_nodes_without_a_witness_wait_for_confirm_off() {
         "crm node fence b 2>&1 | grep -q 'no fence device is configured for this node'",
     );
     lab.fault(&["power-cut", "b"]);
-    lab.wait_until(TIMEOUT, "a", BLOCKED);
+    lab.wait_until(TIMEOUT, "a", AWAITS_FENCING);
     std::thread::sleep(Duration::from_millis(4 * TOKEN_MS));
-    lab.expect_status("a", "corosync-quorumtool -s", 2);
+    lab.inside("a", AWAITS_FENCING);
     lab.inside("a", "lockstep cluster confirm-off 2");
-    lab.wait_until(TIMEOUT, "a", QUORATE);
+    lab.wait_until(TIMEOUT, "a", MAY_WRITE);
 
     // A node that leaves cleanly needs no fencing.
     lab.fault(&["power-on", "b"]);
@@ -101,7 +103,7 @@ fn two_nodes_without_a_witness_wait_for_confirm_off() {
     lab.wait_until(
         TIMEOUT,
         "a",
-        &format!("{QUORATE} && test $(corosync-quorumtool -l | grep -c '1 [ab]') = 1"),
+        &format!("{MAY_WRITE} && test $(corosync-quorumtool -l | grep -c '1 [ab]') = 1"),
     );
 
     // A node with a different key is not admitted, and both nodes log the mismatch.
@@ -147,10 +149,10 @@ fn the_node_that_fences_its_peer_regains_quorum() {
     lab.fault(&["partition", "a", "b"]);
     lab.wait_until(TIMEOUT, "a", "test -s /run/asked");
     assert_eq!(lab.inside("a", "sort /run/asked"), "action=off\nnodename=b\nport=2\n");
-    lab.expect_status("a", "corosync-quorumtool -s", 2);
+    lab.wait_until(TIMEOUT, "a", AWAITS_FENCING);
     lab.fault(&["power-cut", "b"]);
     lab.inside("a", "touch /run/off");
-    lab.wait_until(TIMEOUT, "a", QUORATE);
+    lab.wait_until(TIMEOUT, "a", MAY_WRITE);
 }
 
 /// A loop device on the host, which several servers can open.

@@ -3,6 +3,7 @@
 mod cib;
 mod cluster;
 mod cluster_stop;
+mod cluster_waits;
 mod faults;
 mod forward;
 mod gluster;

@@ -10,3 +10,4 @@ mod dlm_plock;
 mod dlm_resource;
 #[path = "../../../format/tests/captures/read.rs"]
 mod read;
+mod sole_view;

@@ -31,12 +31,12 @@ fn rows() -> impl Strategy<Value = Vec<PeerEntry>> {
 fn heartbeat() -> impl Strategy<Value = Heartbeat> {
     let permitted = [view(), view(), view(), view()].prop_map(ViewHistory);
     let views = (view(), option::of(view()), permitted);
-    (member(), any::<u64>(), views, any::<[bool; 3]>(), any::<u32>(), rows()).prop_map(
+    (member(), any::<u64>(), views, any::<[bool; 4]>(), any::<u32>(), rows()).prop_map(
         |(
             from,
             sent_ns,
             (view, accepted, write_history),
-            [is_leaving, is_admitted, is_unbound],
+            [is_leaving, is_admitted, is_unbound, is_sole],
             weight,
             entries,
         )| Heartbeat {
@@ -48,6 +48,7 @@ fn heartbeat() -> impl Strategy<Value = Heartbeat> {
             is_leaving,
             is_admitted,
             is_unbound,
+            is_sole,
             weight,
             entries,
         },

@@ -4,8 +4,13 @@ use std::time::Duration;
 
 use cluster_api::membership::{NodeStatus, Reply, Request, Status};
 
+use super::unblocking::Refusal;
 use super::{Node, State};
 use crate::clock::now;
+
+fn reply(result: Result<(), Refusal>) -> Reply {
+    result.map_or_else(|why| Reply::Refused(why.to_string()), |()| Reply::Done)
+}
 
 impl Node {
     /// Handles a request from a tool on the membership socket.
@@ -13,9 +18,10 @@ impl Node {
         match request {
             Request::Status => Reply::Status(self.status(&self.state())),
             Request::Fencing(request) => Reply::Fencing(self.handle_fencing_request(request)),
-            Request::Fenced(node) => {
-                self.confirm_off(node).map_or_else(|why| Reply::Refused(why.to_string()), |()| Reply::Done)
-            }
+            Request::Fenced(node) => reply(self.confirm_off(node)),
+            Request::ExpectVotes(votes) => reply(self.expect_votes(votes)),
+            Request::StayOff => reply(self.promise_to_stay_off()),
+            Request::CancelWaitForAll => reply(self.cancel_wait_for_all()),
         }
     }
 
@@ -40,6 +46,10 @@ impl Node {
             is_reachable: node.id == self.id || backend.is_reachable(node.id),
             times: state.times.get(&node.id).copied().unwrap_or_default(),
         });
+        let sole_votes = backend
+            .builtin()
+            .filter(|own| own.is_sole() && !own.is_pair())
+            .map(|_| config.votes_of_all(&view.members));
         Status {
             cluster: settings.cluster_name.clone(),
             node: self.id,
@@ -47,11 +57,16 @@ impl Node {
             nodes: nodes.collect(),
             witness_votes: settings.witness.as_ref().map(|witness| witness.votes),
             has_witness: backend.has_witness(now),
-            expected_votes: config.expected_votes(),
-            quorum: config.quorum(),
+            expected_votes: sole_votes.unwrap_or(config.expected_votes()),
+            quorum: sole_votes.unwrap_or(config.quorum()),
             write_lease_ms: (!left.is_zero()).then_some(left.as_millis() as u64),
             two_node: settings.two_node,
             waits_for_all: settings.waits_for_all,
+            awaits_fencing: self.is_quorate_until_fencing(state),
+            is_waiting_for_all: backend.builtin().is_some_and(|own| !own.is_admitted()),
+            is_on_corosync: backend.builtin().is_none(),
+            token_ms: settings.token.as_millis().try_into().ok(),
+            consensus_ms: settings.consensus.as_millis().try_into().ok(),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Fencing: of lost nodes, of members on request, and the administrator's confirmation that a node is powered off.
+//! Fencing: of lost nodes, and of members on request.
 //!
 //! *Invariant:* a node counts as fenced only after all devices of one method have succeeded, in an attempt that began
 //! when the fenced incarnation already existed, or after the administrator has confirmed it.
@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use cluster_api::fencing::{Action, Event, EventState, Order};
+use cluster_api::fencing::{Action, Order};
 use cluster_conf::Methods;
 use cluster_format::{Member, NodeId, ViewId};
 use cluster_model::Configuration;
@@ -53,15 +53,6 @@ pub enum FencingError {
     Failed { member: String, why: String },
     #[error("cancelled, because the node is back or fenced, or quorum is lost")]
     Cancelled,
-}
-
-/// Why `lockstep cluster confirm-off` was refused.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum ConfirmError {
-    #[error("node {0} is a cluster member, so it is not powered off")]
-    IsMember(NodeId),
-    #[error("node {0} is not configured, or has not been seen since this daemon started")]
-    NeverSeen(NodeId),
 }
 
 /// The parts of fencing that need not change together with the membership.
@@ -180,6 +171,9 @@ impl Node {
         let mut state = self.state();
         state.times.entry(member.node).or_default().fenced_s = now().0 / 1_000_000_000;
         state.absences.mark_fenced(member);
+        // In a larger cluster the node may restart, and form a quorum with other absent ones.
+        let counts_as_off: bool =
+            state.absences.incarnation(member.node) == Some(member) && self.settings.config().is_pair();
         drop(state);
         self.drive(|backend, now, out| {
             // The node may have rejoined meanwhile. The mark would then excuse its next loss.
@@ -193,29 +187,10 @@ impl Node {
                 backend.mark_fenced(now, member, out);
             }
         });
-        self.changed.notify_all();
-    }
-
-    /// Accepts the administrator's confirmation that a node outside the cluster is powered off.
-    pub(super) fn confirm_off(&self, node: NodeId) -> Result<(), ConfirmError> {
-        let state = self.state();
-        if state.backend.view().members.iter().any(|member| member.node == node) {
-            return Err(ConfirmError::IsMember(node));
+        if counts_as_off {
+            self.note_off(member.node);
         }
-        let last_seen: Option<Member> = state.backend.last_incarnation(node);
-        // In a two-node cluster, a node that has never seen its peer gets no write lease even after a
-        // confirmation.
-        let absent = state
-            .absences
-            .incarnation(node)
-            .filter(|_| last_seen.is_some() || !state.backend.waits_for_fencing());
-        let absent: Member = absent.ok_or(ConfirmError::NeverSeen(node))?;
-        drop(state);
-        self.mark_fenced(absent);
-        last_seen.into_iter().for_each(|member| self.mark_fenced(member));
-        let event: Event = self.new_event(&self.name(absent), Action::Off, "an administrator's confirmation");
-        self.publish(Event { state: EventState::Succeeded, ..event }, None);
-        Ok(())
+        self.changed.notify_all();
     }
 
     /// Merges in the cluster coordinator's knowledge. `states` tells, for each configured node that is not a

@@ -1,6 +1,6 @@
 //! The cluster as `lockstep status` shows it.
 
-use cluster_api::membership::NodeStatus;
+use cluster_api::membership::{NodeStatus, Status};
 use cluster_cib::Finding;
 use observe::{EventType, Kind, Subject, condition, metric};
 use support::Risk;
@@ -8,6 +8,9 @@ use support::Risk;
 use super::{Node, State};
 use crate::clock::now;
 use crate::membership::MembershipBackend;
+
+/// Members agree on a view within this many tokens, even with a hung disk.
+const AGREEMENT_TOKENS: u32 = 4;
 
 impl Node {
     /// The entry of `lockstep status` for membership and quorum, as this node sees them.
@@ -42,14 +45,16 @@ impl Node {
                 subject.set("local_node", &node.name);
             }
         }
+        let absent: Vec<&str> =
+            status.nodes.iter().filter(|node| !node.is_member).map(|node| &*node.name).collect();
+        subject.set("unblock_command", unblock_command(&absent, votes, self.needs_promise(state)));
         if !is_quorate {
-            let reason = if votes < needed {
-                format!("this partition has {votes} of the {needed} votes needed")
-            } else {
-                "waiting until the other nodes have joined or are known to be off".to_owned()
-            };
-            subject.raise(&condition::CLUSTER_NO_QUORUM, reason);
+            subject.raise(&condition::CLUSTER_NO_QUORUM, why_no_lease(&status, state, &absent.join(", ")));
         }
+        if let Some(why) = &state.unsaved_view {
+            subject.raise_for(&condition::CLUSTER_STATE_UNSAVED, "membership", why);
+        }
+        self.check_peers(&mut subject, state);
         status.nodes.iter().for_each(|node| check_node(&mut subject, node, state));
         if status.witness_votes.is_some()
             && !status.has_witness
@@ -63,6 +68,27 @@ impl Node {
         subject.measure(&metric::CLUSTER_QUORUM_VOTES, needed);
         subject.measure(&metric::CLUSTER_FENCED_NODES, state.fenced_count);
         subject
+    }
+
+    /// Reports the nodes that are running, but cannot take part.
+    fn check_peers(&self, subject: &mut Subject, state: &State) {
+        for (id, name) in self.names() {
+            if let Some(why) = self.links.rejection(id, self.token()) {
+                let reason = format!("the heartbeats of {name} are rejected: {why}");
+                subject.raise_for(&condition::CLUSTER_NODE_REJECTED, name, reason);
+            }
+            if let Some((_, why)) = state.exclusions.reasons().find(|(node, _)| *node == id) {
+                let reason = format!("no TCP connection to {name} at {why}");
+                subject.raise_for(&condition::CLUSTER_NODE_UNCONNECTED, name, reason);
+            }
+        }
+        let is_late: bool = state.write_lease.view == state.backend.view().id
+            && now().since(state.installed_at) > self.token() * AGREEMENT_TOKENS;
+        let builtin = state.backend.builtin().filter(|own| is_late && !own.is_agreed());
+        for name in builtin.iter().flat_map(|own| own.unagreed_peers()).map(|member| self.name(member)) {
+            let reason = format!("{name} has not saved the current membership");
+            subject.raise_for(&condition::CLUSTER_WAITING_FOR_NODE, &name, reason);
+        }
     }
 
     /// Replaces the list of unsupported or invalid settings in the stored CIB.
@@ -96,6 +122,30 @@ impl Node {
             Subject::new(Kind::Cluster, &self.settings.cluster_name, format!("{name} was fenced"));
         subject.set("node", name);
         observe::emit(EventType::NodeFenced, &subject);
+    }
+}
+
+/// The command with which an administrator lets this partition continue.
+fn unblock_command(absent: &[&str], votes: u32, needs_promise: bool) -> String {
+    match absent {
+        [] => format!("corosync-quorumtool -e {votes}"),
+        _ if needs_promise => format!("lockstep cluster confirm-off --stay-off {}", absent.join(" ")),
+        _ => format!("lockstep cluster confirm-off {}", absent.join(" ")),
+    }
+}
+
+fn why_no_lease(status: &Status, state: &State, absent: &str) -> String {
+    let (votes, needed) = (status.total_votes(), status.needed_votes());
+    if votes < needed {
+        format!("this partition has {votes} of the {needed} votes needed")
+    } else if absent.is_empty() {
+        "waiting for the members' votes".to_owned()
+    } else if status.is_waiting_for_all {
+        format!("after its start, this node waits for {absent} (`wait_for_all`)")
+    } else if state.unsaved_view.is_some() {
+        format!("this node cannot save the membership, and {absent} may still be running")
+    } else {
+        format!("{absent} may still be writing, and must be fenced or confirmed to be off")
     }
 }
 

@@ -30,6 +30,9 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Events that have queued up are taken together, up to this many, so that the scheduler runs once for them.
 const EVENTS_PER_ROUND_MAX: usize = 256;
 
+const UNSAVED: &str =
+    "the change is in effect, but no node could save it, so a restart may undo it; see `lockstep status`";
+
 /// Decides for the cluster while its node is the view's coordinator.
 pub struct Coordinator {
     node: Arc<Node>,
@@ -52,6 +55,8 @@ struct Follower {
     /// The CIB that it has stored.
     cib: Option<String>,
     is_stale: bool,
+    /// It has that CIB only in memory.
+    is_unsaved: bool,
     /// The CIB that it was sent last.
     sent_cib: Option<String>,
     /// What it knows of absent nodes.
@@ -187,8 +192,8 @@ impl Term<'_> {
             MemberMessage::Request(request_id, request) => {
                 self.handle_request(Requester { member: name.to_owned(), request_id }, request)
             }
-            MemberMessage::StoredCib { cib, is_stale } => {
-                (follower.cib, follower.is_stale) = (Some(cib), is_stale)
+            MemberMessage::StoredCib { cib, is_stale, is_unsaved } => {
+                (follower.cib, follower.is_stale, follower.is_unsaved) = (Some(cib), is_stale, is_unsaved)
             }
             MemberMessage::Lockspaces { number, incarnation, reports } => {
                 self.lockspaces.receive_report(id, number, incarnation, reports)
@@ -280,8 +285,9 @@ impl Term<'_> {
             members.filter_map(|name| Some((name.clone(), self.controller.outlook(name)?))).collect();
         // This precedes the replies: a node may be stopped as soon as `crm` has turned maintenance on.
         self.judge_absent(&configuration, &members, has_quorum);
+        let is_saved: bool = self.followers.values().any(|follower| !follower.is_unsaved);
         for requester in std::mem::take(&mut self.awaiting_cib) {
-            self.reply(requester, Reply::Done);
+            self.reply(requester, if is_saved { Reply::Done } else { Reply::Refused(UNSAVED.to_owned()) });
         }
         if has_lease {
             self.notify_absent(&configuration);

@@ -120,6 +120,9 @@ pub enum MemberMessage {
         cib: String,
         /// The others have gone on without this node since it stored the CIB.
         is_stale: bool,
+        /// The node has the CIB only in memory, because its disk has failed. Releases up to 0.2.0 never do.
+        #[serde(default)]
+        is_unsaved: bool,
     },
     /// A local client's request, with an id for the reply.
     #[serde(rename = "Ask")]

@@ -15,19 +15,22 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use cluster_agents::orphans::{self, Orphans};
-use cluster_cib::Element;
 use cluster_controller::Executor;
 
 use super::cib::Cib;
 use super::now;
-use super::store::{CIB, CibError, Store, StoreError};
+use super::store::{CIB, Store, StoreError};
 use crate::channel::Channels;
 use crate::dlm::DlmService;
 use crate::node::Node;
+use crate::saver::Saver;
 use session::Session;
 
 /// How often the shutdown flag and the date rules are checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// How long a change of the CIB waits for this node's disk.
+const SAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why the resource service cannot start.
 #[derive(Debug, thiserror::Error)]
@@ -45,7 +48,7 @@ pub struct ResourceService {
     node: Arc<Node>,
     channels: Arc<Channels>,
     dlm: Arc<DlmService>,
-    store: Store,
+    saver: Saver<String>,
     orphans: Orphans,
     unmounter: Mutex<unmounting::Unmounter>,
     state: Mutex<State>,
@@ -110,8 +113,9 @@ impl ResourceService {
             handled_evictions: 0,
         };
         state.apply_cib(&node);
+        let saver = Saver::spawn(store.path().to_owned(), move |cib: &String| store.write(cib));
         let (unmounter, state, changed) = (Mutex::default(), Mutex::new(state), Condvar::new());
-        Ok(Arc::new(Self { node, channels, dlm, store, orphans, unmounter, state, changed }))
+        Ok(Arc::new(Self { node, channels, dlm, saver, orphans, unmounter, state, changed }))
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -140,12 +144,9 @@ impl ResourceService {
         }
     }
 
-    fn store_cib(&self, state: &mut State, text: &str) -> Result<(), CibError> {
-        let element: Element = Element::parse(text)?;
-        self.store.write(text)?;
-        (state.cib, state.is_stale) = (Cib::new(element, &self.node), false);
-        state.apply_cib(&self.node);
-        Ok(())
+    /// Why the CIB in use is not on this node's disk.
+    pub fn unsaved_cib(&self) -> Option<String> {
+        self.saver.problem(SAVE_TIMEOUT)
     }
 
     /// Tells the coordinator whenever this node's lockspaces or their use have changed.

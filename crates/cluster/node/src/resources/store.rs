@@ -11,7 +11,7 @@ use os::atomic_file::{AtomicFile, Durability};
 /// The directory of `cib.xml`.
 pub const CIB: &str = "/var/lib/pacemaker/cib";
 
-/// Why a CIB cannot be read, parsed or saved.
+/// Why a CIB cannot be read or parsed.
 #[derive(Debug, thiserror::Error)]
 pub enum CibError {
     #[error(transparent)]
@@ -36,6 +36,10 @@ pub struct Store(PathBuf);
 impl Store {
     pub fn new(directory: &Path) -> Self {
         Self(directory.join("cib.xml"))
+    }
+
+    pub fn path(&self) -> &Path {
+        &self.0
     }
 
     /// Returns the stored CIB, or an empty one if there is none.

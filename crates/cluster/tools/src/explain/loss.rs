@@ -177,7 +177,7 @@ fn takeover(cluster: &Cluster<'_>, taken_over: &[&Primitive], lost: &str) -> Str
     } else if devices.is_empty() {
         format!(
             "{lost} must be fenced before the takeover of {waiting}, but the CIB has no fence device.\n\
-            The cluster would wait until you power {lost} off and run `lockstep cluster confirm-off NODEID`.\n"
+            The cluster would wait until you power {lost} off and run `lockstep cluster confirm-off {lost}`.\n"
         )
     } else {
         format!(

@@ -9,7 +9,7 @@ use cluster_format::Member;
 
 use super::operation::{Means, Members, Operation, Step, StepResult};
 use super::peers::{PeerReply, PeerRequest, PendingReply};
-use super::{Devices, FencingError};
+use super::{CLUSTER_CLIENT, Devices, FencingError};
 use crate::clock::now;
 use crate::node::Node;
 use crate::node::absences::UNKNOWN_INCARNATION;
@@ -115,7 +115,7 @@ impl Members for Attempts<'_> {
 
 impl Node {
     /// Carries out an order from this node. Each member that may use the devices gets one attempt.
-    pub(super) fn direct(&self, order: &Order) -> Result<(), FencingError> {
+    pub(in crate::node) fn direct(&self, order: &Order) -> Result<(), FencingError> {
         let victim: Member = self.latest_incarnation(&order.target)?;
         let order: Order = Order { target: self.name(victim), ..order.clone() };
         let sleep = |delay: Duration| {
@@ -130,6 +130,9 @@ impl Node {
             if matches!(result, Err(FencingError::Failed { .. })) {
                 result = attempts.make(&devices, victim);
             }
+        }
+        if result.is_ok() && order.action == Action::Off && order.client != CLUSTER_CLIENT {
+            self.note_off(victim.node);
         }
         result
     }
@@ -165,7 +168,7 @@ impl Node {
     }
 
     /// A pending event.
-    pub(super) fn new_event(&self, target: &str, action: Action, client: &str) -> Event {
+    pub(in crate::node) fn new_event(&self, target: &str, action: Action, client: &str) -> Event {
         Event {
             id: crate::node::new_incarnation(),
             revision: 0,
@@ -180,7 +183,7 @@ impl Node {
         }
     }
 
-    pub(super) fn publish(&self, event: Event, fenced: Option<Member>) -> Vec<PendingReply> {
+    pub(in crate::node) fn publish(&self, event: Event, fenced: Option<Member>) -> Vec<PendingReply> {
         self.take_event(event.clone(), fenced);
         // Without an incarnation, a member could not tell which absence the event has ended. It learns that from
         // the coordinator.

@@ -68,12 +68,14 @@ impl Term<'_> {
         let id_of = |name: &String| -> NodeId { self.coordinator.id_of(name) };
         let mut absent: Absent = Absent { awaited: awaited.iter().map(id_of).collect(), ..Absent::default() };
         self.verdict.logged = awaited;
-        // Without quorum, a member may not know that the others went on without it, and that its knowledge is stale.
-        if has_quorum {
+        if has_quorum || self.awaits_fencing() {
             let has_waited: bool = self.verdict.acts_since.get_or_insert_with(Instant::now).elapsed()
                 >= configuration.options.dc_deadtime;
             let due = holds.unclean().iter().filter(|node| has_waited || !states[*node].is_unseen());
             due.for_each(|node| self.coordinator.node.start_fencing(id_of(node)));
+        }
+        // Without quorum, a member may not know that the others went on without it, and that its knowledge is stale.
+        if has_quorum {
             let running = |(name, report): (&String, &Report)| {
                 (id_of(name), left_running(configuration, &self.attributes_of(configuration, name), report))
             };

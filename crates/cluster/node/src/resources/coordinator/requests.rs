@@ -195,7 +195,7 @@ impl Term<'_> {
         Status {
             cib: self.cib.as_ref().map(|cib| cib.text().to_owned()).unwrap_or_default(),
             coordinator: Some(self.coordinator.node.own_name().to_owned()),
-            has_quorum: self.membership.has_write_lease,
+            has_quorum: self.membership.has_write_lease || self.membership.is_quorate_until_fencing,
             reports: self.reports().map(|(name, latest)| (name.clone(), latest.report.clone())).collect(),
             nodes: self.node_names(),
             // The member that is asked adds what it last saw on these nodes.

@@ -3,20 +3,22 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::net::{Shutdown, TcpListener, TcpStream};
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
+use cluster_cib::Element;
 use cluster_controller::{Origin, Task, Ticket};
 use cluster_manager_api::{Level, Reply, Request};
 use cluster_model::{Attributes, Call};
 
-use super::{ResourceService, State};
+use super::{ResourceService, SAVE_TIMEOUT, State};
 use crate::admission;
 use crate::channel::{Channel, ChannelSender, Link};
 use crate::node::MembershipStatus;
+use crate::resources::cib::Cib;
 use crate::resources::message::{
     Absent, Command, CoordinatorMessage, MemberMessage, WireViewId, wire_view_id,
 };
@@ -140,7 +142,11 @@ impl ResourceService {
         // The first report must already say so, or the coordinator would count on what is about to be stopped.
         state.is_evicted |= membership.evictions != state.handled_evictions;
         state.executor.set_coordinator(membership.is_coordinator, now());
-        let cib = MemberMessage::StoredCib { cib: state.cib.text().to_owned(), is_stale: state.is_stale };
+        let cib = MemberMessage::StoredCib {
+            cib: state.cib.text().to_owned(),
+            is_stale: state.is_stale,
+            is_unsaved: self.unsaved_cib().is_some(),
+        };
         state.session = Some(Session {
             number: state.sessions,
             view,
@@ -219,7 +225,7 @@ impl ResourceService {
         match message {
             CoordinatorMessage::Hello(_) | CoordinatorMessage::Fencer(_) => return false,
             CoordinatorMessage::Capable => session.is_capable = true,
-            CoordinatorMessage::StoreCib(cib) => self.receive_cib(state, cib),
+            CoordinatorMessage::StoreCib(cib) => return self.receive_cib(guard, number, cib),
             CoordinatorMessage::Task { number, task } => {
                 state.executor.submit(Ticket { origin, number }, task, now());
                 session.acknowledge(number, Ok(()));
@@ -281,21 +287,23 @@ impl ResourceService {
         true
     }
 
-    fn receive_cib(&self, state: &mut State, cib: String) {
-        match self.store_cib(state, &cib) {
-            Ok(()) => {
-                if let Some(session) = &mut state.session {
-                    session
-                        .outbox
-                        .push_back(Outgoing::Message(MemberMessage::StoredCib { cib, is_stale: false }));
-                }
-            }
-            // The new CIB is not acknowledged, so the coordinator does not rely on it.
-            Err(why) => tracing::error!(
-                why = why.to_string(),
-                "cannot save the CIB; resource management waits until it is saved. Check /var/lib/pacemaker/cib"
-            ),
+    /// Uses a new CIB at once, and acknowledges it when it is saved or cannot be. Returns false if it is malformed.
+    fn receive_cib(&self, mut state: MutexGuard<'_, State>, number: u64, cib: String) -> bool {
+        let Ok(element) = Element::parse(&cib) else { return false };
+        (state.cib, state.is_stale) = (Cib::new(element, &self.node), false);
+        state.apply_cib(&self.node);
+        self.saver.submit(cib.clone());
+        drop(state);
+        let is_unsaved: bool = self.saver.wait(SAVE_TIMEOUT).is_err();
+        if let Some(session) = self.state().session.as_mut().filter(|session| session.number == number) {
+            session.outbox.push_back(Outgoing::Message(MemberMessage::StoredCib {
+                cib,
+                is_stale: false,
+                is_unsaved,
+            }));
         }
+        self.changed.notify_all();
+        true
     }
 }
 

@@ -1,0 +1,148 @@
+//! The ways out for a partition that lacks a write lease because nodes are absent.
+//!
+//! *Invariant:* a view goes on without quorum only once every node outside it was confirmed to be off, or fenced,
+//! during that view. A node that was off earlier may have started again.
+
+use std::collections::BTreeSet;
+
+use cluster_api::fencing::{Action, Event, EventState, Order};
+use cluster_engine::Event as MembershipEvent;
+use cluster_format::{Member, NodeId};
+
+use super::{AbsenceState, FencingError, Node, State};
+
+/// What has been said about the absent nodes in the current view.
+#[derive(Default)]
+pub(super) struct Unblocking {
+    off: BTreeSet<NodeId>,
+    /// The administrator will start them only where they can reach this view.
+    stay_off: bool,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Refusal {
+    #[error("node {0} is a cluster member, so it is not powered off")]
+    IsMember(NodeId),
+    #[error(
+        "node {0} is not powered off: its heartbeats still arrive. `lockstep status` says why it is no member"
+    )]
+    IsHeard(NodeId),
+    #[error("node {0} is not configured")]
+    Unknown(NodeId),
+    #[error("Corosync counts the votes of this cluster: use its own tool, in /usr/sbin")]
+    OnCorosync,
+    #[error("this partition has quorum with {0} expected votes, which only corosync.conf can change")]
+    HasQuorum(u32),
+    #[error("{expected} expected votes would not give this partition quorum: it has {votes}")]
+    TooMany { expected: u32, votes: u32 },
+    #[error(
+        "the absent nodes could restart and write before they fence this one; see `lockstep cluster confirm-off --help`"
+    )]
+    MayRestart,
+    #[error("cannot fence {0}: {1}. Turn it off yourself, and run `lockstep cluster confirm-off {0}`")]
+    NotFenced(String, FencingError),
+}
+
+impl Node {
+    /// Accepts the administrator's confirmation that a node outside the cluster is powered off.
+    pub(super) fn confirm_off(&self, node: NodeId) -> Result<(), Refusal> {
+        let state = self.state();
+        if state.backend.view().members.iter().any(|member| member.node == node) {
+            return Err(Refusal::IsMember(node));
+        }
+        let absent: Member = state.absences.incarnation(node).ok_or(Refusal::Unknown(node))?;
+        let last_seen: Option<Member> = state.backend.last_incarnation(node);
+        drop(state);
+        self.require_silence(node)?;
+        self.mark_fenced(absent);
+        last_seen.into_iter().for_each(|member| self.mark_fenced(member));
+        self.note_off(node);
+        let event: Event = self.new_event(&self.name(absent), Action::Off, "an administrator's confirmation");
+        self.publish(Event { state: EventState::Succeeded, ..event }, None);
+        Ok(())
+    }
+
+    /// Waits for the last heartbeat of a node that has just been turned off to expire.
+    fn require_silence(&self, node: NodeId) -> Result<(), Refusal> {
+        let is_heard = || self.links.is_heard(node, self.token());
+        if is_heard() {
+            std::thread::sleep(self.token());
+        }
+        if is_heard() { Err(Refusal::IsHeard(node)) } else { Ok(()) }
+    }
+
+    /// Lets this partition continue without the absent nodes. As in Pacemaker, those that can be fenced are fenced first.
+    pub(super) fn expect_votes(&self, expected: u32) -> Result<(), Refusal> {
+        let state = self.state();
+        state.backend.builtin().ok_or(Refusal::OnCorosync)?;
+        let status = self.status(&state);
+        if status.write_lease_ms.is_some() {
+            let is_same = expected == status.expected_votes;
+            return if is_same { Ok(()) } else { Err(Refusal::HasQuorum(status.expected_votes)) };
+        }
+        if expected / 2 >= status.total_votes() {
+            return Err(Refusal::TooMany { expected, votes: status.total_votes() });
+        }
+        let absent = || status.nodes.iter().filter(|node| !node.is_member);
+        if absent().next().is_some() && self.needs_promise(&state) {
+            return Err(Refusal::MayRestart);
+        }
+        let (fences, absences) = (state.options.is_fencing_enabled, state.absences.states());
+        drop(state);
+        absent().try_for_each(|node| self.require_silence(node.id))?;
+        for node in absent() {
+            if fences && absences.get(&node.id) != Some(&AbsenceState::Fenced) && self.can_fence(&node.name) {
+                let (target, client) = (node.name.clone(), "corosync-quorumtool".to_owned());
+                let order = Order { target, action: Action::Off, delay_ms: None, timeout_ms: None, client };
+                self.direct(&order).map_err(|why| Refusal::NotFenced(order.target.clone(), why))?;
+            } else {
+                self.confirm_off(node.id)?;
+            }
+        }
+        self.continue_if_others_are_off();
+        Ok(())
+    }
+
+    pub(super) fn promise_to_stay_off(&self) -> Result<(), Refusal> {
+        self.state().backend.builtin().ok_or(Refusal::OnCorosync)?;
+        self.state().unblocking.stay_off = true;
+        self.continue_if_others_are_off();
+        Ok(())
+    }
+
+    /// Whether absent nodes could restart and get a write lease, where Pacemaker would make them fence this node first.
+    pub(super) fn needs_promise(&self, state: &State) -> bool {
+        let config = self.settings.config();
+        let absent_votes: u32 =
+            config.configured_votes() - config.votes_of_all(&state.backend.view().members);
+        absent_votes >= config.quorum()
+            && !config.waits_for_all
+            && state.options.is_fencing_enabled
+            && self.can_fence(self.own_name())
+    }
+
+    pub(super) fn cancel_wait_for_all(&self) -> Result<(), Refusal> {
+        self.state().backend.builtin().ok_or(Refusal::OnCorosync)?;
+        self.handle(MembershipEvent::Admit);
+        self.changed.notify_all();
+        Ok(())
+    }
+
+    /// Records that a fenced node cannot form a quorum with the other absent ones.
+    pub(super) fn note_off(&self, node: NodeId) {
+        let mut state = self.state();
+        if state.absences.states().get(&node) == Some(&AbsenceState::Fenced) {
+            state.unblocking.off.insert(node);
+            drop(state);
+            self.continue_if_others_are_off();
+        }
+    }
+
+    fn continue_if_others_are_off(&self) {
+        let are_off = |state: &State| {
+            state.absences.states().keys().all(|node| state.unblocking.off.contains(node))
+                && (state.unblocking.stay_off || !self.needs_promise(state))
+        };
+        self.handle_if(are_off, MembershipEvent::OthersOff);
+    }
+}

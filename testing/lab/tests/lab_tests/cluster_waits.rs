@@ -1,0 +1,241 @@
+//! Each wait of the cluster daemon has a true reason and a way out, and one sick node does not stop the others.
+
+use std::time::Duration;
+
+use testing_lab::{TestLab, can_run, cluster};
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+const NODES: [(&str, &str); 3] = [("a", "10.1.0.2"), ("b", "10.1.0.3"), ("c", "10.1.0.4")];
+
+/// Active while /run/db exists.
+const AGENT: &str = "#!/bin/sh\ncase $1 in start) touch /run/db;; stop) rm -f /run/db;; monitor) test -e /run/db || exit 7;; esac";
+
+/// Turns nothing off, and fails while /run/broken exists.
+const FENCE_AGENT: &str =
+    "#!/bin/sh\ngrep -Eq \"action=(off|reboot)\" || exit 0\ntouch /run/asked\ntest ! -e /run/broken";
+
+const DEVICE: &str = "primitive power stonith:fence_test params pcmk_host_list='a b c'";
+
+const RUNS: &str = "test -e /run/db";
+
+const DAEMON: &str = "-f '[c]luster daemon'";
+
+/// Starts `size` nodes, each with a small /var/lib of its own. The resource `db` runs on `home`.
+fn start(name: &str, size: usize, home: &str, configuration: &str) -> TestLab {
+    let (lab, nodes) = (TestLab::pair(name), &NODES[..size]);
+    nodes[2..].iter().for_each(|(server, _)| lab.boot(server, &["net"]));
+    cluster::configure_with_witness(&lab, nodes, None);
+    for (server, _) in nodes {
+        let prepare = format!(
+            "set -e; mount -t tmpfs -o size=1m var /var/lib; sed -i 's/token: .*/token: 1000/' /etc/corosync/corosync.conf
+             mkdir -p /usr/lib/ocf/resource.d/test; cd /usr/lib/ocf/resource.d/test
+             echo '{AGENT}' > db; echo '{FENCE_AGENT}' > /usr/sbin/fence_test; chmod +x db /usr/sbin/fence_test"
+        );
+        lab.inside(server, &prepare);
+    }
+    nodes.iter().for_each(|(server, _)| cluster::daemon(&lab, server, "cluster daemon"));
+    await_members(&lab, "a", size);
+    let configure = format!(
+        "crm configure <<END\nprimitive db ocf:test:db op monitor interval=200ms\nlocation home db 100: {home}
+         property dc-deadtime=1s\n{configuration}\nEND"
+    );
+    lab.wait_until(TIMEOUT, "a", &configure);
+    lab.wait_until(TIMEOUT, home, RUNS);
+    lab
+}
+
+fn await_members(lab: &TestLab, server: &str, count: usize) {
+    lab.wait_until(TIMEOUT, server, &format!("test $(corosync-quorumtool -l | grep -c '1 [abc]') = {count}"));
+}
+
+fn kill(lab: &TestLab, server: &str) {
+    lab.wait_until(
+        TIMEOUT,
+        server,
+        &format!("pkill -KILL {DAEMON}; rm -f /run/db /run/asked; ! pgrep {DAEMON}"),
+    );
+}
+
+fn restart(lab: &TestLab, server: &str) {
+    kill(lab, server);
+    cluster::daemon(lab, server, "cluster daemon");
+}
+
+/// Waits for a condition with this reason, and returns what the status advises.
+fn await_condition(lab: &TestLab, server: &str, code: &str, reason: &str) -> String {
+    let text = "lockstep status | tr -s ' \\n' ' '";
+    lab.wait_until(TIMEOUT, server, &format!("{text} | grep -q 'why: [^[]*{reason}[^[]*.{code}'"));
+    lab.inside(server, text).split_once(&format!("[{code}]")).unwrap().1.to_owned()
+}
+
+fn advised_command(lab: &TestLab, server: &str, code: &str, reason: &str) -> String {
+    await_condition(lab, server, code, reason).split('`').nth(1).unwrap().to_owned()
+}
+
+fn recovers(lab: &TestLab, server: &str) {
+    lab.inside(server, "rm /run/db");
+    lab.wait_until(TIMEOUT, server, RUNS);
+}
+
+#[test]
+fn the_restarted_survivor_of_a_pair_takes_any_word_that_its_peer_is_off() {
+    if !can_run("the_restarted_survivor_of_a_pair_takes_any_word_that_its_peer_is_off") {
+        return;
+    }
+    let lab = start("survivor", 2, "a", DEVICE);
+    lab.inside("a", "crm resource ban db b && crm_mon -1Lcli-ban | grep 'prevents db'");
+    lab.inside("a", "crm_mon -1 -Lother > /run/shown && ! grep prevents /run/shown");
+    assert_eq!(lab.inside("a", "corosync-cmapctl -q -g runtime.members.2.status"), "joined\n");
+    kill(&lab, "b");
+    let ways = [
+        ("", false),
+        ("stonith_admin --confirm b", false),
+        ("stonith_admin --reboot b", true),
+        ("corosync-quorumtool -e 1", true),
+        ("corosync-cmapctl -s quorum.cancel_wait_for_all u8 1", true),
+    ];
+    for (command, fences) in ways {
+        restart(&lab, "a");
+        let advised = advised_command(&lab, "a", "cluster-no-quorum", "waits for b");
+        lab.wait_until(TIMEOUT, "a", "crm_mon -1 | grep 'Current DC: a .* WITHOUT quorum'");
+        lab.inside("a", &format!("! {RUNS} && ! test -e /run/asked"));
+        lab.inside("a", "corosync-cmapctl runtime.votequorum | grep -F 'wait_for_all_status (u8) = 1'");
+        lab.inside("a", if command.is_empty() { &advised } else { command });
+        lab.wait_until(TIMEOUT, "a", &format!("{RUNS} && corosync-quorumtool -s"));
+        assert_eq!(lab.ssh("a", "test -e /run/asked").status == 0, fences, "{command}");
+    }
+    cluster::daemon(&lab, "b", "cluster daemon");
+    lab.wait_until(TIMEOUT, "b", "crm_mon -1 | grep -F 'Online: [ a b ]' && corosync-quorumtool -s");
+}
+
+#[test]
+fn without_wait_for_all_one_of_two_starts_once_it_has_fenced_the_other() {
+    if !can_run("without_wait_for_all_one_of_two_starts_once_it_has_fenced_the_other") {
+        return;
+    }
+    let lab = start("impatient", 2, "a", DEVICE);
+    kill(&lab, "b");
+    lab.inside(
+        "a",
+        "sed -i 's/two_node: 1/&\\n  wait_for_all: 0/' /etc/corosync/corosync.conf; touch /run/broken",
+    );
+    restart(&lab, "a");
+    await_condition(&lab, "a", "cluster-fencing-failed", "failed for b");
+    lab.inside("a", &format!("! {RUNS} && corosync-quorumtool -s && crm_mon -1 | grep 'with quorum'"));
+    lab.inside("a", "rm /run/broken");
+    lab.wait_until(TIMEOUT, "a", RUNS);
+
+    cluster::daemon(&lab, "b", "cluster daemon");
+    await_condition(&lab, "a", "cluster-node-rejected", "heartbeats of b are rejected");
+    assert!(
+        lab.expect_status("b", "sleep 2; lockstep cluster confirm-off a", 1).contains("is not powered off")
+    );
+    lab.expect_status("b", "corosync-quorumtool -e 1 || corosync-quorumtool -s", 2);
+}
+
+#[test]
+fn the_last_of_three_continues_once_both_others_are_confirmed() {
+    if !can_run("the_last_of_three_continues_once_both_others_are_confirmed") {
+        return;
+    }
+    let lab = start("last", 3, "c", DEVICE);
+    ["b", "c"].iter().for_each(|server| kill(&lab, server));
+    await_members(&lab, "a", 1);
+    let advised = advised_command(&lab, "a", "cluster-no-quorum", "1 of the 2 votes");
+    assert!(
+        lab.expect_status("a", "corosync-quorumtool -e 2", 1)
+            .contains("would not give this partition quorum")
+    );
+    assert!(lab.expect_status("a", "lockstep cluster confirm-off b d", 1).contains("the nodes are a, b, c"));
+    lab.expect_status("a", "lockstep cluster confirm-off b && sleep 1 && corosync-quorumtool -s", 2);
+    assert!(lab.expect_status("a", "corosync-quorumtool -e 1", 1).contains("could restart"));
+    lab.expect_status("a", "stonith_admin --fence c && sleep 1 && corosync-quorumtool -s", 2);
+    lab.inside("a", &advised);
+    lab.wait_until(TIMEOUT, "a", RUNS);
+
+    cluster::daemon(&lab, "b", "cluster daemon");
+    lab.wait_until(TIMEOUT, "a", "corosync-quorumtool -s | grep 'Expected votes: *3'");
+    lab.wait_until(TIMEOUT, "a", "crm configure property stonith-enabled=false");
+    kill(&lab, "b");
+    lab.wait_until(TIMEOUT, "a", &format!("! {RUNS}"));
+    lab.inside("a", "corosync-quorumtool -e 1");
+    lab.wait_until(TIMEOUT, "a", RUNS);
+}
+
+#[test]
+fn a_node_that_cannot_save_holds_up_only_a_takeover_without_fencing() {
+    if !can_run("a_node_that_cannot_save_holds_up_only_a_takeover_without_fencing") {
+        return;
+    }
+    let lab = start("unsaved", 3, "a", "property stonith-enabled=false");
+    let change =
+        |minutes: u32| format!("timeout 20 crm configure property cluster-recheck-interval={minutes}min");
+    lab.inside("b", "! cat /dev/zero > /var/lib/filler");
+    lab.inside("a", &change(5));
+    await_condition(&lab, "b", "cluster-state-unsaved", "cib.xml: No space");
+    kill(&lab, "c");
+    await_members(&lab, "a", 2);
+    recovers(&lab, "a");
+    lab.inside("b", "rm /var/lib/filler");
+    lab.wait_until(
+        TIMEOUT,
+        "b",
+        "grep 5min /var/lib/pacemaker/cib/cib.xml && ! lockstep status | grep unsaved",
+    );
+
+    lab.inside("b", "mount -o remount,ro /var/lib");
+    cluster::daemon(&lab, "c", "cluster daemon");
+    await_members(&lab, "a", 3);
+    recovers(&lab, "a");
+    kill(&lab, "c");
+    await_condition(&lab, "a", "cluster-waiting-for-node", "b has not saved");
+    lab.inside("b", &advised_command(&lab, "b", "cluster-no-quorum", "cannot save the membership"));
+    recovers(&lab, "a");
+
+    lab.inside("a", "mount -o remount,ro /var/lib");
+    assert!(lab.expect_status("a", &change(6), 1).contains("no node could save it"));
+}
+
+#[test]
+fn a_member_with_a_filtered_port_is_excluded_until_it_opens() {
+    if !can_run("a_member_with_a_filtered_port_is_excluded_until_it_opens") {
+        return;
+    }
+    let lab = start("filtered", 3, "c", "property stonith-enabled=false");
+    for sick in ["b", "a"] {
+        let filter =
+            |action: &str| lab.inside(sick, &format!("iptables {action} INPUT -p tcp --dport 5405 -j DROP"));
+        filter("-A");
+        await_members(&lab, "c", 2);
+        lab.inside("c", &format!("! corosync-quorumtool -l | grep '1 {sick}'"));
+        await_condition(&lab, "a", "cluster-node-unconnected", &format!("no TCP connection to {sick}"));
+        recovers(&lab, "c");
+        restart(&lab, sick);
+        await_condition(&lab, sick, "cluster-node-unconnected", &format!("no TCP connection to {sick}"));
+        lab.inside(sick, "! grep 'members=.* c' /var/log/cluster");
+        filter("-D");
+        lab.wait_until(TIMEOUT, "c", "crm_mon -1 | grep -F 'Online: [ a b c ]'");
+    }
+}
+
+#[test]
+fn a_member_with_a_foreign_certificate_is_excluded_until_it_has_the_right_one() {
+    if !can_run("a_member_with_a_foreign_certificate_is_excluded_until_it_has_the_right_one") {
+        return;
+    }
+    let lab = start("foreign", 3, "c", "property stonith-enabled=false");
+    lab.inside("a", "lockstep tls create /root/own a b c && lockstep tls create /root/other a");
+    let install = |server: &str, authority: &str| {
+        let archive = lab.inside("a", &format!("tar czC /root/{authority} {server} | base64 -w0"));
+        let unpack = format!("rm -rf /etc/lockstep/tls; echo {archive} | base64 -d | tar xzC /run");
+        lab.inside(server, &format!("{unpack} && lockstep tls install /run/{server}"));
+    };
+    [("b", "own"), ("c", "own"), ("a", "other")].into_iter().for_each(|(server, by)| install(server, by));
+    restart(&lab, "a");
+    await_condition(&lab, "a", "cluster-node-unconnected", "no TCP connection to b");
+    await_members(&lab, "c", 2);
+    recovers(&lab, "c");
+    install("a", "own");
+    lab.wait_until(TIMEOUT, "c", "crm_mon -1 | grep -F 'Online: [ a b c ]'");
+}
