@@ -177,10 +177,14 @@ impl Channels {
     /// # Errors
     /// The last address with its failure.
     pub fn probe(&self, addresses: &[SocketAddr]) -> Result<(), String> {
-        let attempt = |address: &SocketAddr| {
-            self.connect_without_linger(*address).map(drop).map_err(|why| format!("{address}: {why}"))
-        };
-        addresses.iter().fold(Err(String::new()), |outcome, address| outcome.or_else(|_| attempt(address)))
+        let mut failure: String = String::new();
+        for address in addresses {
+            match self.connect_without_linger(*address) {
+                Ok(_) => return Ok(()),
+                Err(why) => failure = format!("{address}: {why}"),
+            }
+        }
+        Err(failure)
     }
 
     /// Closes the registered channels without TLS whenever this node's mode changes, so that they are negotiated again.
