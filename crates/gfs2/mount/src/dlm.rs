@@ -1,5 +1,6 @@
 //! The mount's connection to the cluster's lock manager (DLM).
 
+mod claim;
 mod join;
 
 use std::io::{BufReader, Write};
@@ -13,6 +14,7 @@ use control::{Client, frame};
 use gfs2_fs::DlmConnection;
 use rustix::io::Errno;
 
+pub use claim::{LockTableInUse, claim};
 pub use join::{JoinError, exclude_others, join};
 
 /// Exchanges JSON frames with the lock manager on its client socket.

@@ -169,6 +169,10 @@ fn serve(request: &MountRequest, caller: &str) -> Result<(), WorkerError> {
             excluded?;
         }
     }
+    let _claim = match shared.as_deref().map(dlm::claim) {
+        Some(Err(in_use)) if session.is_none() => return Err(in_use.into()),
+        claim => claim,
+    };
     let drbd_socket = std::env::var_os(DRBD_SOCKET_VARIABLE);
     options.is_device_uncached = drbd_socket.is_some()
         || shared.is_some()

@@ -91,6 +91,7 @@ const SCENARIOS: &[Scenario<Reusable>] = &[
         needs: &[Need::All(NEEDS), Need::Program("python3")],
         run: stale_sizes,
     },
+    Scenario { name: "copy-beside-its-original", quick: true, needs: NEEDS, run: copy_beside_its_original },
     together!("two-nodes", false, 2, ALL),
     breaks!("power-cut-of-one-of-two", false, 2),
     breaks!("hung-server-of-two", false, 2),
@@ -137,6 +138,22 @@ fn formatted_pair(left: &mut Reusable) -> anyhow::Result<Stage> {
     let stage: Stage =
         left.stage.take().filter(|stage| stage.is_for(&plan)).unwrap_or_else(|| Stage::up(&plan));
     stage.format(8).map(|()| stage)
+}
+
+fn copy_beside_its_original(left: &mut Reusable) -> anyhow::Result<()> {
+    let stage = formatted_pair(left)?;
+    stage.lab.nova(&["volume-create", "--display-name", "copy", "1"]);
+    stage.lab.nova(&["volume-attach", "a", "copy", "/dev/xvdz"]);
+    stage.mount(0);
+    let copy = "cat $(findmnt -no SOURCE /clustered) > /dev/xvdz && mkdir /copy && timeout 20 mount -t gfs2 /dev/xvdz /copy";
+    let refusal = stage.lab.expect_status("a", copy, 32);
+    anyhow::ensure!(refusal.contains("another device with the lock table"), "{refusal}");
+    stage.lab.inside(
+        "a",
+        "mount -t gfs2 -o locktable=lab:copy /dev/xvdz /copy && touch /copy/a /clustered/b && umount /copy",
+    );
+    stage.unmount(0);
+    Ok(())
 }
 
 /// The data of a small file lies in its dinode, so only a commit brings it to the disk.

@@ -19,6 +19,8 @@ pub(super) enum WorkerError {
     Resume(gfs2_fs::JoinError),
     #[error("{0}")]
     Join(#[from] dlm::JoinError),
+    #[error("{0}")]
+    LockTable(#[from] dlm::LockTableInUse),
     #[error(
         "FUSE over io_uring is unsupported or disabled in this kernel (/sys/module/fuse/parameters/enable_uring, kernel.io_uring_disabled)"
     )]
