@@ -18,8 +18,8 @@ use crate::{lockstep, qemu};
 /// A guest has its own /tmp and /run, but sees this directory.
 const STAGE: &str = "/var/tmp/lockstep-fstests-stage";
 
-/// Room for the test and the scratch disk. generic/620 needs over 4 GiB for the resource groups of 17 TiB.
-const GUEST_DISK_BYTES: u64 = 10 << 30;
+/// Room for the test and the scratch disk. generic/620 needs 8.4 GiB for the resource groups of 17 TiB.
+const GUEST_DISK_BYTES: u64 = 18 << 30;
 
 const SCRIPT_TIME_MAX: Duration = Duration::from_secs(240);
 
