@@ -16,6 +16,7 @@ pub const UNITS: &[(&str, &str)] = &[
     ("lockstep-drbd.service", include_str!("../units/lockstep-drbd.service")),
     ("lockstep-hooks.service", include_str!("../units/lockstep-hooks.service")),
     ("lockstep-metrics.service", include_str!("../units/lockstep-metrics.service")),
+    ("lockstep-resources.service", include_str!("../units/lockstep-resources.service")),
     ("lockstep-web.service", include_str!("../units/lockstep-web.service")),
     ("lockstep-witness.service", include_str!("../units/lockstep-witness.service")),
 ];

@@ -30,6 +30,7 @@ pub use check::{Mistake, check};
 pub use metadata::{Action, Metadata, MetadataError, Parameter, metadata};
 pub use orphans::Orphans;
 pub use subprocess::{Output, ProcessResult, run_to_completion};
+pub use systemd::{has_shutdown_dependencies, is_shutting_down};
 pub use tools::install_tools;
 
 /// Runs one action of an agent, and blocks until it has ended or timed out.
@@ -51,6 +52,11 @@ pub fn run_with_output(call: &Call) -> (Outcome, Output) {
         Some(Implementation::NoFence) => (stonith::run(None, call), Output::default()),
         None => (outcome::not_installed(&call.agent), Output::default()),
     }
+}
+
+/// Whether a resource of this agent is a systemd unit on this node.
+pub fn is_unit(agent: &Agent) -> bool {
+    matches!(Implementation::of(agent), Some(Implementation::Unit))
 }
 
 fn restart_parameters(call: &Call, outcome: &Outcome) -> Option<Vec<String>> {

@@ -19,9 +19,29 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(20);
 const SUFFIXES: [&str; 5] = [".service", ".socket", ".mount", ".timer", ".path"];
 
 const RUNTIME_UNITS: &str = "/run/systemd/system";
-const DROP_IN: &str = "50-lockstep.conf";
+
+/// At shutdown, this unit has the cluster stop its resources.
+const SHUTDOWN_UNIT: &str = "lockstep-resources.service";
+
+struct DropIn {
+    file_name: &'static str,
+    text: &'static str,
+}
+
 /// The cluster decides what follows a failure, so systemd must not hide one.
-const DROP_IN_TEXT: &str = "# The cluster manages this service.\n[Service]\nRestart=no\n";
+const NO_RESTART: DropIn = DropIn {
+    file_name: "50-lockstep.conf",
+    text: "# The cluster manages this service.\n[Service]\nRestart=no\n",
+};
+
+/// Keeps systemd from stopping the unit at shutdown before the cluster has had its turn.
+const STOP_ORDER: DropIn = DropIn {
+    file_name: "50-lockstep-order.conf",
+    text: "# The cluster stops this unit at shutdown.\n[Unit]\nBefore=lockstep-resources.service\n",
+};
+
+/// How long a stop runs before the first check for a shutdown that has begun meanwhile.
+const FIRST_STOP_WAIT: Duration = Duration::from_secs(2);
 
 /// Excludes the patterns that systemctl would expand.
 pub fn is_unit_name(name: &str) -> bool {
@@ -51,10 +71,29 @@ impl Unit {
         }
     }
 
-    /// `None` for units other than services.
-    fn drop_in(&self) -> Option<PathBuf> {
-        let id: &str = Some(self.get("Id")).filter(|id| id.ends_with(".service") && is_unit_name(id))?;
-        Some(Path::new(RUNTIME_UNITS).join(format!("{id}.d")).join(DROP_IN))
+    fn precedes(&self, other: &str) -> bool {
+        self.get("Before").split(' ').any(|name| name == other)
+    }
+
+    fn would_restart(&self) -> bool {
+        !["", "no"].contains(&self.get("Restart"))
+    }
+
+    fn path_of(&self, drop_in: &DropIn) -> Option<PathBuf> {
+        let id: &str = Some(self.get("Id")).filter(|id| !id.is_empty() && is_unit_name(id))?;
+        Some(Path::new(RUNTIME_UNITS).join(format!("{id}.d")).join(drop_in.file_name))
+    }
+
+    fn add(&self, drop_in: &DropIn) -> Result<(), Outcome> {
+        let Some(path) = self.path_of(drop_in) else { return Ok(()) };
+        let failed = |why: io::Error| done(exit_code::GENERIC, format!("{}: {why}", path.display()));
+        path.parent().map_or(Ok(()), std::fs::create_dir_all).map_err(failed)?;
+        std::fs::write(&path, drop_in.text).map_err(failed)
+    }
+
+    /// Returns whether the unit had it.
+    fn remove(&self, drop_in: &DropIn) -> bool {
+        self.path_of(drop_in).is_some_and(|path| std::fs::remove_file(path).is_ok())
     }
 }
 
@@ -77,7 +116,8 @@ impl Job<'_> {
     }
 
     fn show(&self) -> Result<Unit, Outcome> {
-        let properties: &str = "--property=Id,LoadState,ActiveState,Result,Type,Restart,Description";
+        let properties: &str =
+            "--property=Id,LoadState,ActiveState,Result,Type,Restart,Description,Before,Job";
         self.systemctl(&["show", properties, "--", self.name]).map(Unit)
     }
 
@@ -96,7 +136,29 @@ impl Job<'_> {
 
     fn monitor(&self) -> Result<(), Outcome> {
         let unit: Unit = self.settled()?;
-        if unit.is_active() { Ok(()) } else { Err(done(exit_code::NOT_RUNNING, unit.describe())) }
+        if !unit.is_active() {
+            return Err(done(exit_code::NOT_RUNNING, unit.describe()));
+        }
+        if unit.path_of(&STOP_ORDER).is_some_and(|path| !path.exists()) {
+            // The cluster did not start it. It is active, whatever comes of this.
+            let _ = self.take_control(&unit);
+        }
+        Ok(())
+    }
+
+    fn take_control(&self, unit: &Unit) -> Result<(), Outcome> {
+        unit.add(&STOP_ORDER)?;
+        if unit.would_restart() {
+            unit.add(&NO_RESTART)?;
+        }
+        // A reload takes time, and systemd reads an unused unit afresh without one.
+        let unit = self.show()?;
+        if unit.would_restart() || !unit.precedes(SHUTDOWN_UNIT) {
+            self.systemctl(&["daemon-reload"])?;
+        }
+        // corosync.service starts it too, but the daemon may run from another unit, or since before an upgrade.
+        let _ = self.systemctl(&["start", "--no-block", "--job-mode=fail", SHUTDOWN_UNIT]);
+        Ok(())
     }
 
     fn start(&self, call: &Call) -> Result<(), Outcome> {
@@ -104,15 +166,7 @@ impl Job<'_> {
         if unit.is_missing() {
             return Err(outcome::not_installed(&call.agent));
         }
-        // A reload takes time, so only a service that would restart gets the drop-in.
-        if let Some(path) = unit.drop_in().filter(|_| unit.get("Restart") != "no") {
-            let failed = |why: io::Error| done(exit_code::GENERIC, format!("{}: {why}", path.display()));
-            path.parent().map_or(Ok(()), std::fs::create_dir_all).map_err(failed)?;
-            std::fs::write(&path, DROP_IN_TEXT).map_err(failed)?;
-            if self.show()?.get("Restart") != "no" {
-                self.systemctl(&["daemon-reload"])?;
-            }
-        }
+        self.take_control(&unit)?;
         self.systemctl(&["start", "--", self.name])?;
         let unit: Unit = self.settled()?;
         let has_done_its_work: bool = unit.get("Type") == "oneshot" && unit.get("Result") == "success";
@@ -123,17 +177,74 @@ impl Job<'_> {
     }
 
     fn stop(&self) -> Result<(), Outcome> {
-        let stopped: Result<String, Outcome> = self.systemctl(&["stop", "--", self.name]);
+        let stopped: Result<String, Outcome> = self.run_stop_job();
         let unit: Unit = self.settled()?;
         if unit.is_active() {
             return Err(stopped.err().unwrap_or_else(|| done(exit_code::GENERIC, "still active")));
         }
-        if unit.drop_in().is_some_and(|path| std::fs::remove_file(path).is_ok()) {
+        // An order that systemd has not forgotten yet does no harm.
+        unit.remove(&STOP_ORDER);
+        if unit.remove(&NO_RESTART) {
             // The unit has stopped, whatever comes of this.
             let _ = self.systemctl(&["daemon-reload"]);
         }
         Ok(())
     }
+
+    /// At shutdown, the unit's stop job is queued behind [`SHUTDOWN_UNIT`], which waits for this action. Without the
+    /// drop-in that would still hold for a mount or a socket, so the job is told to ignore its order.
+    fn run_stop_job(&self) -> Result<String, Outcome> {
+        let mut wait = FIRST_STOP_WAIT;
+        loop {
+            let unit = self.show()?;
+            let mut mode = "--job-mode=replace";
+            if !unit.get("Job").is_empty() && is_shutting_down() {
+                self.await_dependents(&unit);
+                mode = "--job-mode=ignore-dependencies";
+            }
+            let attempt = Job { name: self.name, deadline: self.deadline.min(Instant::now() + wait) };
+            match attempt.systemctl(&["stop", mode, "--", self.name]) {
+                // The job outlives systemctl.
+                Err(Outcome { execution: ExecutionStatus::Timeout, .. })
+                    if attempt.deadline < self.deadline =>
+                {
+                    wait *= 2;
+                }
+                result => return result,
+            }
+        }
+    }
+
+    /// Gives the units that follow this one, and that systemd is stopping, up to half of the remaining time.
+    fn await_dependents(&self, unit: &Unit) {
+        let until = Instant::now() + self.deadline.saturating_duration_since(Instant::now()) / 2;
+        let is_dependent = |job: &str| {
+            let fields: Vec<&str> = job.split_whitespace().collect();
+            matches!(fields[..], [_, other, "stop", "running"] if other != SHUTDOWN_UNIT && unit.precedes(other))
+        };
+        while Instant::now() < until
+            && self
+                .systemctl(&["list-jobs", "--no-legend", "--full"])
+                .is_ok_and(|jobs| jobs.lines().any(is_dependent))
+        {
+            std::thread::sleep(POLL_INTERVAL);
+        }
+    }
+}
+
+fn query(args: &[&str]) -> String {
+    let ended = run_to_completion(Command::new("systemctl").args(args), "", QUERY_TIMEOUT);
+    ended.map(|ended| ended.output.stdout).unwrap_or_default()
+}
+
+/// Whether systemd is shutting the machine down.
+pub fn is_shutting_down() -> bool {
+    query(&["is-system-running"]).trim() == "stopping"
+}
+
+/// Whether an agent or an administrator has named units that must outlast the resources at shutdown.
+pub fn has_shutdown_dependencies() -> bool {
+    !query(&["show", "--property=After", "--value", "resource-agents-deps.target"]).trim().is_empty()
 }
 
 pub fn run(call: &Call) -> Outcome {
@@ -150,11 +261,7 @@ pub fn run(call: &Call) -> Outcome {
 
 /// Works without a running systemd, too.
 pub fn units() -> BTreeSet<String> {
-    let mut command: Command = Command::new("systemctl");
-    command.args(["list-unit-files", "--no-legend", "--plain"]);
-    let listed: String = run_to_completion(&mut command, "", QUERY_TIMEOUT)
-        .map(|ended| ended.output.stdout)
-        .unwrap_or_default();
+    let listed = query(&["list-unit-files", "--no-legend", "--plain"]);
     let names = listed.lines().filter_map(|line| line.split_whitespace().next());
     let managed = names.filter(|name| SUFFIXES.iter().any(|suffix| name.ends_with(suffix)));
     managed.map(|name| name.strip_suffix(".service").unwrap_or(name).to_owned()).collect()

@@ -39,6 +39,9 @@ pub enum Request {
         resource: String,
         node: String,
     },
+    /// While the local machine shuts down: moves its resources away, if systemd would stop them out of order.
+    /// Answered when systemd may continue.
+    PrecedeShutdown,
 }
 
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]

@@ -43,13 +43,14 @@ pub fn locks(request: &cluster_api::dlm::admin::Request) -> Role {
 /// The access role that a client needs for a request on the resource manager's socket, `resources.sock`.
 pub fn resources(request: &cluster_manager_api::Request) -> Access {
     use cluster_manager_api::Request::{
-        Adjust, CleanUp, Configure, Fail, Fence, Score, SetAttribute, Status,
+        Adjust, CleanUp, Configure, Fail, Fence, PrecedeShutdown, Score, SetAttribute, Status,
     };
     let role: Role = match request {
         Status => Role::View,
         Adjust(_) | CleanUp { .. } => Role::Operate,
         // The CIB names programs that run as root on every node. Attributes and failures can get a node fenced.
         Configure { .. } | Fence { .. } | Score { .. } | SetAttribute { .. } | Fail { .. } => Role::Admin,
+        PrecedeShutdown => Role::Admin,
     };
     Access { role, is_periodic: matches!(request, Score { .. } | SetAttribute { .. }) }
 }

@@ -1,4 +1,4 @@
-//! `lockstep stop`: stops mounts, bricks or all daemons in dependency order.
+//! `lockstep stop`: stops resources, mounts, bricks or all daemons in dependency order.
 
 use std::ffi::OsString;
 use std::fs;
@@ -11,23 +11,26 @@ use clap::{CommandFactory, Parser};
 use cluster_cib::{Element, read};
 use cluster_manager_api::{Reply, Request};
 use cluster_model::Configuration;
+use control::Client;
 use jiff::Zoned;
 use rustix::mount::{UnmountFlags, unmount};
 
 use crate::daemons::{self, Daemon, Kind};
 use crate::mounts;
-use crate::system::{POLL, call, has_systemd, output, require_root, retry, systemctl};
+use crate::system::{POLL, TIMEOUT, call, has_systemd, output, require_root, retry, systemctl};
 
 /// How long `lockstep stop` keeps trying to unmount a busy file system. The time restarts while systemd is
 /// stopping other units, because one of them may be using the mount.
 const BUSY_GRACE: Duration = Duration::from_secs(3);
 
-/// Stop this server's mounts, bricks or daemons in order
+/// Stop this server's resources, mounts, bricks or daemons in order
 ///
 /// The systemd units run this at shutdown, and the package before it is removed.
 #[derive(Parser)]
 #[command(name = "lockstep stop")]
 enum Arguments {
+    /// During a shutdown, have the cluster stop its resources before systemd stops their units; otherwise do nothing
+    Resources,
     /// Unmount every file system that depends on a Lockstep daemon, except those that the cluster manages
     Mounts,
     /// Stop the brick, self-heal, quota and rebalance processes, which outlive glusterd
@@ -45,6 +48,7 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
     crate::run(args, |arguments| {
         require_root()?;
         match arguments {
+            Arguments::Resources => stop_resources()?,
             Arguments::Mounts => stop_mounts()?,
             Arguments::Bricks => daemons::terminate(|daemon| {
                 matches!(daemon.kind, Kind::Brick(_) | Kind::SelfHeal | Kind::Quota | Kind::Rebalance)
@@ -53,6 +57,17 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
         }
         Ok(ExitCode::SUCCESS)
     })
+}
+
+fn stop_resources() -> anyhow::Result<()> {
+    let Ok(mut daemon) = Client::connect(&cluster_conf::resources_socket(), TIMEOUT) else { return Ok(()) };
+    // Each operation has a timeout of its own.
+    daemon.set_answer_timeout(None)?;
+    // A daemon that is stopping may exit without an answer, and one of an earlier release orders no units.
+    if let Ok(Reply::Refused(why)) = daemon.call(&Request::PrecedeShutdown) {
+        bail!("the cluster has not stopped its resources: {why}");
+    }
+    Ok(())
 }
 
 fn is_mount_daemon(daemon: &Daemon) -> bool {

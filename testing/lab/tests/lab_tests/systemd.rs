@@ -272,3 +272,40 @@ fn services_are_resources_of_the_cluster() {
     lab.inside("a", "crm resource stop site");
     lab.wait_until(TIMEOUT, "a", "crm status | grep -q 'site.*Stopped' && ! systemctl is-active site");
 }
+
+/// `found` is active before the cluster knows it, and systemd orders a socket before everything that has default
+/// dependencies. `needed` and `outside` are not resources.
+#[test]
+fn a_reboot_stops_units_in_the_clusters_order() {
+    if !can_run_systemd("a_reboot_stops_units_in_the_clusters_order") {
+        return;
+    }
+    let lab = TestLab::new("systemd-order");
+    lab.nova(&["network-create", "net", "10.1.0.0/24"]);
+    lab.boot_with("This system", "systemd", "a", &["net"]);
+    lab.inside(
+        "a",
+        r#"set -e; cd /etc/systemd/system
+        log() { echo "ExecStopPost=/bin/sh -c 'echo %N >> /var/log/stopped'"; }
+        unit() { printf "[Unit]\n$3\n[Service]\nExecStart=/bin/sleep infinity\nExecStop=/bin/sleep $2\n%s\n" "$(log)" > $1.service; }
+        unit needed 0; unit found 0; unit port 0; unit store 0 After=remote-fs.target; unit front 1; unit outside 3 After=store.service
+        printf '[Socket]\nListenStream=/run/port\n%s\n' "$(log)" > port.socket
+        printf '[Unit]\nRequires=needed.service\nAfter=needed.service\n' > resource-agents-deps.target
+        systemctl daemon-reload; systemctl start found outside"#,
+    );
+    cluster::configure_with_witness(&lab, &[("a", "10.1.0.2")], None);
+    lab.inside("a", "systemctl start corosync");
+    lab.wait_until(
+        TIMEOUT,
+        "a",
+        "printf '%s\\n' 'primitive found systemd:found' 'primitive port systemd:port.socket' 'primitive store systemd:store' \
+         'primitive front systemd:front' 'group site found port store front' | crm -w configure",
+    );
+    lab.inside("a", "systemctl restart lockstep-resources && crm -w status && systemctl is-active front");
+    lab.nova(&["reboot", "a"]);
+    lab.wait_until(TIMEOUT, "a", "true");
+    assert_eq!(
+        lab.inside("a", "head -6 /var/log/stopped | xargs").trim(),
+        "front outside store port found needed"
+    );
+}

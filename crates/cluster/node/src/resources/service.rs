@@ -6,6 +6,7 @@ mod leaving;
 mod report;
 mod requests;
 mod session;
+mod system_shutdown;
 mod unmounting;
 
 use std::path::{Path, PathBuf};
@@ -72,6 +73,7 @@ struct State {
     is_stopping: bool,
     /// The daemon has asked for its resources to be moved away for that.
     is_evacuating: bool,
+    deferral: system_shutdown::Deferral,
     /// What was last logged as keeping the daemon from ending.
     reported_busy: String,
     /// Resources have to be stopped, and some are not yet.
@@ -107,6 +109,7 @@ impl ResourceService {
             is_leaving: false,
             is_stopping: false,
             is_evacuating: false,
+            deferral: system_shutdown::Deferral::default(),
             reported_busy: String::new(),
             is_halting: false,
             is_evicted: false,

@@ -26,8 +26,8 @@ enum Refusal {
     UnknownResource(String),
     #[error("`{0}`: {why}", why = FencingError::NoDevice)]
     NoDevice(String),
-    #[error("a promotion score must be set on its own node")]
-    ForeignScore,
+    #[error("this request must be made on the node that it concerns")]
+    NotLocal,
     #[error("cannot change the configuration: no quorum, or a lost node is not fenced yet; see `crm status`")]
     NoQuorum,
     #[error("the configuration was changed concurrently: review it and try again")]
@@ -70,7 +70,7 @@ impl Term<'_> {
     fn answer(&mut self, member: &str, request: Request) -> Result<Answer, Refusal> {
         match request {
             Request::Status => Ok(Answer::Now(Reply::Status(Box::new(self.status())))),
-            Request::Score { .. } => Err(Refusal::ForeignScore),
+            Request::Score { .. } | Request::PrecedeShutdown => Err(Refusal::NotLocal),
             Request::CleanUp { resource, node } => self.clean_up(resource, node),
             Request::Fence { node } => {
                 self.require_member(&node)?;

@@ -63,6 +63,12 @@ impl ResourceService {
     }
 
     fn evacuate(self: &Arc<Self>) {
+        self.await_evacuation(|_| false);
+        self.stop_remainder();
+    }
+
+    /// Asks the coordinator to move everything away, and waits while it does. Returns true as soon as `is_enough`.
+    pub(super) fn await_evacuation(&self, mut is_enough: impl FnMut(&mut State) -> bool) -> bool {
         let (began, mut last_lease): (Instant, Instant) = (Instant::now(), Instant::now());
         let mut state = self.state();
         (state.is_evacuating, state.is_leaving) = (true, true);
@@ -74,9 +80,15 @@ impl ResourceService {
                 && self.had_recent_lease(&mut last_lease)
                 && state.awaits_commands()
         {
+            if is_enough(&mut state) {
+                return true;
+            }
             state = self.wait(state, POLL);
         }
-        drop(state);
+        false
+    }
+
+    pub(super) fn stop_remainder(self: &Arc<Self>) {
         self.release(Users::UnmanagedMounts);
         self.halt("the node is leaving", &|_| true, Extent::Stop, BTreeSet::new());
         if self.is_halting() {
@@ -89,16 +101,15 @@ impl ResourceService {
 
     /// While the daemon stops, the lock manager and storage wait for GFS2: a failed stop would get the node fenced.
     pub(super) fn release_before(&self, call: &Call) {
-        if call.agent.class != "ocf"
-            || !["stop", "demote"].contains(&call.action.as_str())
-            || !self.state().is_stopping
-        {
-            return;
-        }
-        if call.agent.name == "controld" {
-            self.release(Users::All);
-        } else if STORAGE_AGENTS.contains(&call.agent.name.as_str()) {
-            self.release(Users::UnmanagedMounts);
+        let users = match call.agent.name.as_str() {
+            _ if call.agent.class != "ocf" || !["stop", "demote"].contains(&call.action.as_str()) => return,
+            "controld" => Users::All,
+            name if STORAGE_AGENTS.contains(&name) => Users::UnmanagedMounts,
+            _ => return,
+        };
+        if self.state().is_ending() {
+            self.await_unmounts_by_systemd();
+            self.release(users);
         }
     }
 
@@ -125,7 +136,7 @@ impl ResourceService {
         }
     }
 
-    fn dependents(&self) -> Dependents {
+    pub(super) fn dependents(&self) -> Dependents {
         let managed: Vec<String> = self.state().managed_directories();
         let managed: Vec<&Path> = managed.iter().map(Path::new).collect();
         Dependents::find(&self.dlm.client_pids(), &managed)
@@ -154,6 +165,10 @@ impl ResourceService {
 }
 
 impl State {
+    fn is_ending(&self) -> bool {
+        self.is_stopping || self.is_evacuating
+    }
+
     /// Whether the coordinator has yet to stop something here.
     fn awaits_commands(&self) -> bool {
         let report: Report = self.executor.report();

@@ -19,6 +19,10 @@ impl ResourceService {
         let mut reply: Reply = match request {
             Request::Score { resource, score } => self.set_score(&resource, score),
             Request::SetAttribute { node, update } if node == own_name => self.set_attribute(update),
+            Request::PrecedeShutdown => {
+                self.precede_system_shutdown();
+                Reply::Done
+            }
             request => self.forward(request),
         };
         if let Reply::Status(status) = &mut reply {

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use block::mountinfo::{self, Mount};
 
-use cluster_agents::run_to_completion;
+use cluster_agents::is_shutting_down;
 
 const GFS2: &str = "fuseblk.gfs2";
 
@@ -15,8 +15,6 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// At shutdown, the users of a mount that is busy for so long are terminated: systemd would do that only later.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(10);
-
-const SYSTEMCTL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What still depends on the lock manager.
 #[derive(Debug, Default, Eq, PartialEq)]
@@ -104,11 +102,6 @@ impl Unmounter {
             }
         }
     }
-}
-
-fn is_shutting_down() -> bool {
-    let state = run_to_completion(Command::new("systemctl").arg("is-system-running"), "", SYSTEMCTL_TIMEOUT);
-    state.is_ok_and(|ended| ended.redacted_output(&Default::default()) == "stopping")
 }
 
 #[cfg(test)]
