@@ -7,6 +7,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod alerts;
 mod catalogue;
 mod check;
 pub mod fence;

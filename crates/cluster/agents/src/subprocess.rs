@@ -50,12 +50,26 @@ impl ProcessResult {
 /// # Errors
 /// If the program cannot be started.
 pub fn run_to_completion(command: &mut Command, input: &str, timeout: Duration) -> io::Result<ProcessResult> {
+    run(command, input, timeout, |child| Record::new(&orphans::directory(), Pid::from_child(child), timeout))
+}
+
+/// Like [`run_to_completion`], for a program that changes no resource: a restarted daemon does not wait for it.
+pub(crate) fn run_unrecorded(command: &mut Command, timeout: Duration) -> io::Result<ProcessResult> {
+    run(command, "", timeout, |_| None)
+}
+
+fn run(
+    command: &mut Command,
+    input: &str,
+    timeout: Duration,
+    record: impl FnOnce(&Child) -> Option<Record>,
+) -> io::Result<ProcessResult> {
     let (stdin, stdout, stderr): (File, File, File) = (memory_file()?, memory_file()?, memory_file()?);
     stdin.write_all_at(input.as_bytes(), 0)?;
     command.stdin(stdin).stdout(stdout.try_clone()?).stderr(stderr.try_clone()?);
     // A service that the agent starts must not notify systemd in this daemon's name.
     let mut child: Child = command.env_remove("NOTIFY_SOCKET").process_group(0).spawn()?;
-    let _record: Option<Record> = Record::new(&orphans::directory(), Pid::from_child(&child), timeout);
+    let _record = record(&child);
     let has_exited: io::Result<bool> = exits_within(&child, timeout);
     if !matches!(has_exited, Ok(true)) {
         let _ = kill_process_group(Pid::from_child(&child), Signal::KILL);

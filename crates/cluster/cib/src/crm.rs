@@ -32,6 +32,7 @@ fn section_of(tag: &str) -> Option<&'static str> {
         "template" | "primitive" | "group" | "clone" | "master" => "resources",
         "rsc_location" | "rsc_colocation" | "rsc_order" => "constraints",
         "tag" => "tags",
+        "alert" => "alerts",
         "fencing-topology" => "fencing-topology",
         "cluster_property_set" => "crm_config",
         "rsc_defaults" => "rsc_defaults",

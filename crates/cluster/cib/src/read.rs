@@ -3,6 +3,7 @@
 //! Everything is read through a [`Reader`], which marks what it hands out. Whatever has no mark at the end is looked up in
 //! the [table](crate::table) and reported, so no setting can be ignored by omission.
 
+mod alerts;
 mod cluster;
 mod colocations;
 mod constraints;
@@ -81,6 +82,7 @@ pub fn read_without_holds(cib: &Element, now: &Zoned) -> Reading {
         constraints::read(&mut reader, section, names, &mut configuration);
         cluster::warn_of_leased_storage(&mut reader, &configuration);
         configuration.fence_levels = fencing::topology(&mut reader, section, &configuration);
+        configuration.alerts = alerts::read(&mut reader, section);
     }
     configuration.valid_until_s = reader.valid_until_s();
     if !reader.is_exhausted() {

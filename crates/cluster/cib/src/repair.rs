@@ -28,6 +28,8 @@ const ANONYMOUS: &[&str] = &[
     "op_expression",
     "resource_set",
     "fencing-level",
+    "recipient",
+    "attribute",
 ];
 
 const BOOLEANS: &[&str] = &["enabled", "record-pending", "sequential", "require-all", "symmetrical"];

@@ -189,6 +189,11 @@ impl Executor {
         self.resources.values().filter_map(LocalResource::deadline).chain(self.attributes.deadline()).min()
     }
 
+    /// The exit code that a running call should have.
+    pub fn expected_code(&self, call: &Call) -> Option<i32> {
+        self.resources.get(&call.resource).map(|resource| resource.expected_code(call))
+    }
+
     /// Takes the outcome of a resource's running call.
     pub fn complete(&mut self, id: &str, outcome: &Outcome, now: Time) -> Completion {
         let Some(resource) = self.resources.get_mut(id) else { return Completion::Unchanged };

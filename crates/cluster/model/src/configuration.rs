@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 
+use crate::alert::Alert;
 use crate::constraint::{Colocation, Location, Order};
 use crate::options::ClusterOptions;
 use crate::resource::{Primitive, Resource, ResourceOptions};
@@ -18,6 +19,7 @@ pub struct Configuration {
     pub colocations: Vec<Colocation>,
     pub orders: Vec<Order>,
     pub fence_levels: Vec<FenceLevel>,
+    pub alerts: Vec<Alert>,
     /// `rsc_defaults`, for resources that are active but not configured.
     pub orphan_options: ResourceOptions,
     /// When a date expression may next change its value, in seconds since 1970.

@@ -5,6 +5,7 @@
 
 #![forbid(unsafe_code)]
 
+mod alert;
 mod call;
 mod components;
 mod configuration;
@@ -20,6 +21,7 @@ mod score;
 mod status;
 mod takeover;
 
+pub use alert::{Alert, AlertSelection};
 pub use call::{Call, Definition, Outcome};
 pub use components::components;
 pub use configuration::{Configuration, FenceLevel, FenceTarget, Node};

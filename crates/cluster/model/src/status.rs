@@ -114,3 +114,24 @@ pub enum ExecutionStatus {
     NoFenceDevice = 10,
     NoSecrets = 11,
 }
+
+impl ExecutionStatus {
+    /// The words that Pacemaker's tools print for it.
+    pub fn describe(self) -> &'static str {
+        match self {
+            Self::Pending => "pending",
+            Self::Done => "complete",
+            Self::Cancelled => "Cancelled",
+            Self::Timeout => "Timed Out",
+            Self::NotSupported => "NOT SUPPORTED",
+            Self::Error => "Error",
+            Self::HardError => "Hard error",
+            Self::FatalError => "Fatal error",
+            Self::NotInstalled => "Not installed",
+            Self::NotConnected => "Internal communication failure",
+            Self::Invalid => "Cannot execute now",
+            Self::NoFenceDevice => "No fence device",
+            Self::NoSecrets => "CIB secrets unavailable",
+        }
+    }
+}

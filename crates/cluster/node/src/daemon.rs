@@ -156,6 +156,7 @@ pub fn run_node(has_corosync: bool, has_dlm_controld: bool) -> Result<(), Daemon
         scope.spawn(|| channels.follow_mode(shutdown));
         scope.spawn(|| resources.guard(shutdown));
         scope.spawn(|| resources.keep_time(shutdown));
+        scope.spawn(|| resources.alert_of_nodes(shutdown));
         scope.spawn(|| resources.report_lockspaces(shutdown));
         scope.spawn(|| coordinator.run(shutdown));
         scope.spawn(|| drbd_lease::renew(node, shutdown));

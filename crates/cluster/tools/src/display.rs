@@ -18,7 +18,7 @@ mod text;
 mod view;
 mod xml;
 
-pub use history::{execution_name, format_iso_time, format_time};
+pub use history::{format_iso_time, format_time};
 pub use names::UnknownName;
 pub use options::{Options, Section};
 pub use outline::Item;

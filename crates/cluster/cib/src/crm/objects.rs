@@ -25,7 +25,7 @@ pub fn statements_of(document: &Element) -> Vec<Element> {
         (tag, Some(section)) if tag != section => {
             objects(&around("configuration", around(section, document.clone())))
         }
-        ("crm_config" | "nodes" | "resources" | "constraints" | "tags", _) | (_, Some(_)) => {
+        ("crm_config" | "nodes" | "resources" | "constraints" | "tags" | "alerts", _) | (_, Some(_)) => {
             objects(&around("configuration", document.clone()))
         }
         (_, None) => vec![document.clone()],

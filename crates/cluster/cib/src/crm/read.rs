@@ -1,5 +1,6 @@
 //! From words to elements.
 
+mod alerts;
 mod attributes;
 mod constraints;
 mod resource_sets;
@@ -29,6 +30,7 @@ pub const KEYWORDS: &[&str] = &[
     "collocation",
     "order",
     "tag",
+    "alert",
     "fencing_topology",
     "property",
     "rsc_defaults",
@@ -37,8 +39,7 @@ pub const KEYWORDS: &[&str] = &[
 ];
 
 /// The statements of crm shell for what Lockstep does not implement.
-pub(super) const UNSUPPORTED: &[&str] =
-    &["acl_group", "acl_target", "alert", "bundle", "role", "rsc_ticket", "user"];
+pub(super) const UNSUPPORTED: &[&str] = &["acl_group", "acl_target", "bundle", "role", "rsc_ticket", "user"];
 
 /// The commands of `crm configure` that change objects instead of defining them.
 pub(super) const EDITING: &[&str] = &["delete", "erase", "load", "modgroup", "monitor", "rename"];
@@ -76,7 +77,8 @@ pub fn read_lines(lines: &[Line]) -> Result<Vec<Element>, Diagnostic> {
             return Err(word.error("the text has a terminal's colour codes", "save it without them"));
         }
         let element: Element = statement(words)?;
-        let is_named: bool = matches!(section_of(&element.name), Some("resources" | "constraints" | "tags"));
+        let is_named: bool =
+            matches!(section_of(&element.name), Some("resources" | "constraints" | "tags" | "alerts"));
         if is_named && !ids.insert(element.id().to_owned()) {
             return Err(words[1]
                 .error(format!("the id `{}` is a duplicate", element.id()), "an earlier statement has it"));
@@ -103,6 +105,7 @@ pub(super) fn statement(words: &[Word]) -> Result<Element, Diagnostic> {
         "colocation" | "collocation" => constraints::colocation(keyword, rest),
         "order" => constraints::order(keyword, rest),
         "tag" => tag(keyword, rest),
+        "alert" => alerts::alert(keyword, rest),
         "fencing_topology" => constraints::topology(rest),
         "property" => set("cluster_property_set", None, rest),
         "rsc_defaults" | "op_defaults" => {
@@ -138,7 +141,8 @@ fn xml(word: &Word) -> Result<Element, Diagnostic> {
     let mut element: Element =
         Element::parse(&word.text).map_err(|why| word.error("this is not XML", why.to_string()))?;
     if section_of(&element.name).is_none() {
-        let expected: &str = "a node, a resource, a constraint, a tag or a set of options is expected";
+        let expected: &str =
+            "a node, a resource, a constraint, a tag, an alert or a set of options is expected";
         return Err(word.error(format!("`xml` with <{}> is unsupported", element.name), expected));
     }
     forget_offsets(&mut element);

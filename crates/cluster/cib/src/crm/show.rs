@@ -3,6 +3,7 @@
 //! Only words that crm shell reads too are written, so a function here may leave out what it cannot express.
 //! [`show`] notices that, and falls back to `xml`.
 
+mod alerts;
 mod attributes;
 mod constraints;
 
@@ -95,6 +96,7 @@ fn statement(element: &Element, referenced: &Referenced<'_>) -> String {
             format!("{} {id}{}", if is_ms { "ms" } else { &element.name }, members(MEMBER))
         }
         "tag" => return format!("tag {id}{}", members("obj_ref")),
+        "alert" => return alerts::alert(element, referenced),
         "rsc_location" => return constraints::location(element, referenced),
         "rsc_colocation" => return constraints::colocation(element),
         "rsc_order" => return constraints::order(element),

@@ -305,6 +305,10 @@ impl<'a> Reader<'a> {
     }
 
     fn record(&mut self, element: &'a Element, fault: Fault, risk: Risk, setting: String, reason: String) {
+        // No mistake in an alert endangers data, unless something else shares that part of it.
+        let is_in_alert = self.lineage(element).any(|outer| outer.name == "alerts")
+            && self.lineage(element).all(|outer| self.referrers(outer).is_empty());
+        let risk = if is_in_alert { Risk::Degraded } else { risk };
         let what: Unsupported = Unsupported { setting, reason, risk };
         if self.reported.insert((element, what.clone())) {
             self.problems.push(Problem { element, what, fault });

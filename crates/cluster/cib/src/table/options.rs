@@ -70,6 +70,8 @@ pub(super) const ROWS: &[Row] = &[
     row(Value("multiple-active"), "stop_start stop_only stop_unexpected block", Implemented),
     row(Value("restart-type"), "ignore restart", Implemented),
 
+    row(Meta("alert recipient"), "enabled timeout timestamp-format", Implemented),
+
     row(FenceParameter, "pcmk_host_list pcmk_host_map pcmk_host_check pcmk_host_argument pcmk_delay_base pcmk_delay_max \
         pcmk_action_limit provides pcmk_reboot_action pcmk_reboot_timeout pcmk_reboot_retries \
         pcmk_off_action pcmk_off_timeout pcmk_off_retries pcmk_on_action pcmk_on_timeout pcmk_on_retries \

@@ -137,7 +137,7 @@ const XML: &[(&str, &str, &str, &str)] = &[
         "rule in crm_config",
         ALL,
     ),
-    ("alerts", r#"<alert id="mail" path="/bin/true"/>"#, "alert mail", ""),
+    ("alerts", r#"<alert id="mail" path="/bin/true"><filter/></alert>"#, "filter in alert mail", ""),
     ("novelties", "", "novelties", ALL),
 ];
 
@@ -251,8 +251,7 @@ fn a_second_use_of_a_stored_setting_is_refused() {
 
 #[test]
 fn commands_remove_a_stored_setting() {
-    let mut stored =
-        with_xml(&format!("{BASE}property enable-acl=true"), "alerts", r#"<alert id="mail" path="/x"/>"#);
+    let mut stored = with_xml(&format!("{BASE}property enable-acl=true"), "alerts", r#"<alert id="mail"/>"#);
     crm::delete(&mut stored, &["mail"]).unwrap();
     assert!(read(&updated(stored, "property enable-acl=")).findings.is_empty());
 }

@@ -1,5 +1,6 @@
 //! Reading, judging and editing CIBs.
 
+mod alerts;
 mod constraints;
 mod crm_syntax;
 mod editing;

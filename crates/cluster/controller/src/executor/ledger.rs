@@ -156,21 +156,24 @@ impl Ledger {
         Some(has_failed)
     }
 
+    pub fn expected_code(&self, call: &Call) -> i32 {
+        match (call.action.as_str(), call.interval.is_zero(), self.summary.level) {
+            ("monitor", true, _) | ("monitor", _, Level::Stopped) => NOT_RUNNING,
+            ("monitor", _, Level::Promoted) => RUNNING_PROMOTED,
+            _ => SUCCESS,
+        }
+    }
+
     fn new_record(&self, entry: &Entry<'_>) -> OperationRecord {
         let Entry { call, outcome, .. } = entry;
         let interval_ms: u64 = call.interval.as_millis() as u64;
-        let expected: i32 = match (call.action.as_str(), interval_ms, self.summary.level) {
-            ("monitor", 0, _) | ("monitor", _, Level::Stopped) => NOT_RUNNING,
-            ("monitor", _, Level::Promoted) => RUNNING_PROMOTED,
-            _ => SUCCESS,
-        };
         let ends = call.meta.get("migrate_source").zip(call.meta.get("migrate_target"));
         let mut record: OperationRecord = OperationRecord {
             action: call.action.clone(),
             interval_ms,
             call_id: entry.call_id,
             exit_code: outcome.exit_code,
-            expected_code: Some(expected),
+            expected_code: Some(self.expected_code(call)),
             execution: outcome.execution,
             changed_s: Some(entry.began_s),
             took_ms: entry.took.as_millis() as u64,

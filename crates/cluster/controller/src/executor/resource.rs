@@ -107,6 +107,10 @@ impl LocalResource {
         self.ledger.started()
     }
 
+    pub fn expected_code(&self, call: &Call) -> i32 {
+        self.ledger.expected_code(call)
+    }
+
     pub fn queued(&self) -> usize {
         self.queue.len()
     }

@@ -1,5 +1,6 @@
 //! A node's resource service: it drives the executor, runs its jobs, and reports to the coordinator.
 
+mod alerts;
 mod halting;
 mod jobs;
 mod leaving;
@@ -63,6 +64,7 @@ struct State {
     is_stale: bool,
     executor: Executor,
     survey: report::Survey,
+    alerts: alerts::Alerts,
     /// The connection to the current coordinator.
     session: Option<Session>,
     sessions: u64,
@@ -103,6 +105,7 @@ impl ResourceService {
             cib,
             is_stale: false,
             survey: report::Survey::new(node.own_name()),
+            alerts: alerts::Alerts::default(),
             session: None,
             sessions: 0,
             halts: 0,
@@ -171,6 +174,7 @@ impl State {
         node.configure(self.cib.configuration());
         node.set_findings(self.cib.findings().to_vec());
         self.executor.configure(Arc::clone(self.cib.configuration()), now());
+        self.alert_of_attributes(node);
     }
 
     fn queue_report(&mut self) {

@@ -10,7 +10,6 @@ use cluster_model::{
 
 use super::Context;
 use super::arguments::{Command, CommandLine};
-use crate::display::execution_name;
 use crate::tool::{self, Failure, Output, exit};
 
 /// A call of an agent that the command line asks for.
@@ -126,7 +125,7 @@ pub fn run(line: &CommandLine, action: &Action<'_>, output: &mut Output) -> Resu
     let subject: String = line.resource.as_ref().map(|id| format!(" for {id}")).unwrap_or_default();
     let result: String = match outcome.execution {
         ExecutionStatus::Done => format!("returned {code} ({meaning}"),
-        other => format!("could not be executed ({}", execution_name(other)),
+        other => format!("could not be executed ({}", other.describe()),
     };
     let detail: String = reason.map(|reason| format!(": {reason}")).unwrap_or_default();
     output.line(format!("Operation {}{subject} ({}) {result}{detail})", action.option, call.agent));
@@ -145,7 +144,7 @@ pub fn run(line: &CommandLine, action: &Action<'_>, output: &mut Output) -> Resu
     let mut status: Element =
         Element::new("agent-status").with("code", code.to_string()).with("message", meaning);
     status.set("execution_code", (outcome.execution as i32).to_string());
-    status.set("execution_message", execution_name(outcome.execution));
+    status.set("execution_message", outcome.execution.describe());
     reason.inspect(|reason| status.set("reason", *reason));
     element.children.extend([Element::new("overrides").with_children(overrides), status]);
     if !streams.is_empty() {

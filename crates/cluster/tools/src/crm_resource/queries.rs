@@ -5,7 +5,7 @@ use cluster_model::{OperationRecord, Resource, ResourceHistory, TargetRole};
 use cluster_scheduler::ResourceState;
 
 use super::Context;
-use crate::display::{NodeName, Options, View, base_name, execution_name, format_time, primitives};
+use crate::display::{NodeName, Options, View, base_name, format_time, primitives};
 use crate::tool::{Failure, Output};
 
 /// `--list` and `--list-raw`.
@@ -196,7 +196,7 @@ pub fn operations(context: &Context<'_>, output: &mut Output) {
                 let OperationRecord { call_id, exit_code, took_ms, .. } = record;
                 let key: String = format!("{id}_{}_{}", record.action, record.interval_ms);
                 let (time, status): (Option<String>, &str) =
-                    (record.changed_s.map(format_time), execution_name(record.execution));
+                    (record.changed_s.map(format_time), record.execution.describe());
                 let timing: String = time
                     .as_ref()
                     .map(|time| format!(", last-rc-change='{time}', exec={took_ms}ms"))

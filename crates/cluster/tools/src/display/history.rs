@@ -132,8 +132,7 @@ fn failure_sentence(FailedAction { resource, node, record }: &FailedAction) -> S
         text += &format!("{}-interval ", format_duration(record.interval_ms));
     }
     text += &format!("{} on {node} ", action_name(record));
-    let (result, status): (&str, &str) =
-        (exit_code::describe(record.exit_code), execution_name(record.execution));
+    let (result, status): (&str, &str) = (exit_code::describe(record.exit_code), record.execution.describe());
     text += &match (record.execution, record.exit_reason.as_str()) {
         (ExecutionStatus::Done, "") => format!("returned '{result}'"),
         (ExecutionStatus::Done, reason) => format!("returned '{result}' ({reason})"),
@@ -152,7 +151,7 @@ fn recorded_failure(failed: &FailedAction) -> String {
     let OperationRecord { exit_code: code, call_id, exit_reason, took_ms, .. } = record;
     let mut text: String =
         format!("{} on {node} '{}' ({code})", operation_key(failed), exit_code::describe(*code));
-    text += &format!(": call={call_id}, status='{}'", execution_name(record.execution));
+    text += &format!(": call={call_id}, status='{}'", record.execution.describe());
     if !exit_reason.is_empty() {
         text += &format!(", exitreason='{exit_reason}'");
     }
@@ -160,24 +159,6 @@ fn recorded_failure(failed: &FailedAction) -> String {
         text += &format!(", last-rc-change='{}', queued=0ms, exec={took_ms}ms", format_time(at_s));
     }
     text
-}
-
-pub fn execution_name(status: ExecutionStatus) -> &'static str {
-    match status {
-        ExecutionStatus::Pending => "pending",
-        ExecutionStatus::Done => "complete",
-        ExecutionStatus::Cancelled => "Cancelled",
-        ExecutionStatus::Timeout => "Timed Out",
-        ExecutionStatus::NotSupported => "NOT SUPPORTED",
-        ExecutionStatus::Error => "Error",
-        ExecutionStatus::HardError => "Hard error",
-        ExecutionStatus::FatalError => "Fatal error",
-        ExecutionStatus::NotInstalled => "Not installed",
-        ExecutionStatus::NotConnected => "Internal communication failure",
-        ExecutionStatus::Invalid => "Cannot execute now",
-        ExecutionStatus::NoFenceDevice => "No fence device",
-        ExecutionStatus::NoSecrets => "CIB secrets unavailable",
-    }
 }
 
 fn local_time(at_s: i64) -> Zoned {

@@ -5,7 +5,7 @@ use cluster_model::{ClusterOptions, NoQuorumPolicy, OperationRecord, Score, exit
 use cluster_scheduler::{FailCount, FailedAction, NodeState, ResourceKind, ResourceState};
 
 use super::fencing;
-use super::history::{History, action_name, execution_name, format_iso_time, format_time, operation_key};
+use super::history::{History, action_name, format_iso_time, format_time, operation_key};
 use super::nodes::{Ban, NodeAttribute, feature_set};
 use super::options::{Options, Section};
 use super::snapshot::Snapshot;
@@ -196,7 +196,7 @@ fn failure(failed: &FailedAction) -> Element {
         "exitreason" = record.exit_reason,
         "exitcode" = record.exit_code.max(0),
         "call" = record.call_id,
-        "status" = execution_name(record.execution)
+        "status" = record.execution.describe()
     );
     if let Some(at_s) = record.changed_s {
         let timing: Element = element!(

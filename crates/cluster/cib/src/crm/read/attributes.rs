@@ -62,7 +62,7 @@ fn pair(set_id: &str, word: &Word) -> Result<Element, Diagnostic> {
     Ok(pair.with("id", id).with("name", name).with("value", value))
 }
 
-fn add_set(element: &mut Element, tag: &str, words: &[Word]) -> Result<(), Diagnostic> {
+pub(super) fn add_set(element: &mut Element, tag: &str, words: &[Word]) -> Result<(), Diagnostic> {
     let mut id: String = match (element.name.as_str(), tag) {
         ("node", "instance_attributes") => format!("nodes-{}", element.id()),
         ("node", _) => format!("nodes-{}-{tag}", element.id()),
@@ -76,7 +76,7 @@ fn add_set(element: &mut Element, tag: &str, words: &[Word]) -> Result<(), Diagn
 }
 
 /// The words before the first of `keywords`, and the rest.
-fn until<'a>(words: &'a [Word], keywords: &[&str]) -> (&'a [Word], &'a [Word]) {
+pub(super) fn until<'a>(words: &'a [Word], keywords: &[&str]) -> (&'a [Word], &'a [Word]) {
     words
         .split_at(words.iter().position(|word| keywords.contains(&word.text.as_str())).unwrap_or(words.len()))
 }

@@ -45,7 +45,8 @@ fn set(keyword: &str, set: &Element, referenced: &Referenced<'_>) -> Option<Stri
 
 /// `params …`, `meta …` and `op …`. `is_ms` leaves out the meta-attribute that the keyword `ms` implies.
 pub(super) fn sections(element: &Element, is_ms: bool, referenced: &Referenced<'_>) -> Vec<String> {
-    let params: &str = if element.name == "node" { "attributes" } else { "params" };
+    let params: &str =
+        if ["node", "alert", "recipient"].contains(&&*element.name) { "attributes" } else { "params" };
     let mut lines: Vec<String> = Vec::new();
     for (tag, keyword) in
         [("instance_attributes", params), ("meta_attributes", "meta"), ("utilization", "utilization")]

@@ -59,6 +59,11 @@ impl Node {
         }
     }
 
+    /// What this node has recorded so far, with the newest event first.
+    pub fn fencing_history(&self) -> Vec<cluster_api::fencing::Event> {
+        self.state().fencing.history.events().to_vec()
+    }
+
     /// Fetches what other members recorded while this node was away. Once per view is enough.
     fn collect_history(&self, is_forced: bool) {
         let view: ViewId = self.state().backend.view().id;

@@ -1,6 +1,7 @@
 //! Runs the executor's jobs, each in a thread of its own.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use cluster_controller::{Completion, Job};
 use cluster_manager_api::Level;
@@ -27,6 +28,7 @@ impl ResourceService {
             self.node.set_weight(weight.try_into().unwrap_or(u32::MAX));
             state.queue_report();
             state.publish();
+            state.alert_of_attributes(&self.node);
         }
         is_changed
     }
@@ -36,9 +38,16 @@ impl ResourceService {
             Job::Agent(call) => {
                 self.orphans.await_all();
                 self.release_before(&call);
+                let began = Instant::now();
                 let outcome: Outcome = self.call_agent(call.clone());
+                let took = began.elapsed();
                 let mut state = self.state();
-                log(&call, &outcome, state.executor.complete(&call.resource, &outcome, now()));
+                let expected_code = state.executor.expected_code(&call);
+                let completion = state.executor.complete(&call.resource, &outcome, now());
+                log(&call, &outcome, completion);
+                if completion != Completion::Unchanged {
+                    state.alert_of_result(self.node.own_name(), &call, &outcome, expected_code, took);
+                }
                 state
             }
             Job::Unfence => {

@@ -72,6 +72,7 @@ impl ResourceService {
         let (began, mut last_lease): (Instant, Instant) = (Instant::now(), Instant::now());
         let mut state = self.state();
         (state.is_evacuating, state.is_leaving) = (true, true);
+        state.alert_of_attributes(&self.node);
         state.queue_report();
         self.changed.notify_all();
         // Each operation has a timeout of its own.

@@ -249,10 +249,11 @@ impl ResourceService {
             CoordinatorMessage::Fail { number, resource } => {
                 let refusal =
                     || format!("`{resource}` is not active on {}, or is busy", self.node.own_name());
-                session.acknowledge(
-                    number,
-                    state.executor.fail(&resource, now()).then_some(()).ok_or_else(refusal),
-                );
+                let has_failed = state.executor.fail(&resource, now());
+                session.acknowledge(number, has_failed.then_some(()).ok_or_else(refusal));
+                if has_failed {
+                    state.alert_of_failure(self.node.own_name(), &resource);
+                }
             }
             CoordinatorMessage::PeerChanged { resource, node, is_up } => {
                 let action: &str = if is_up { "start" } else { "stop" };

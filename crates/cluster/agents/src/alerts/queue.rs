@@ -1,0 +1,148 @@
+//! Bounds the agents that run and wait. Each recipient has its own queue, so a hung agent holds up no other.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::process::Command;
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use cluster_model::Attributes;
+
+use crate::outcome;
+use crate::subprocess::run_unrecorded;
+
+const RUNNING_MAX: usize = 16;
+const WAITING_MAX: usize = 1000;
+
+/// An alert's id and a recipient.
+type Key = (String, String);
+
+/// One call of an agent.
+pub struct Delivery {
+    pub path: String,
+    /// Makes the command for `path`. It may read files, so it is not called by the thread that submits.
+    pub command: fn(&str) -> Command,
+    pub environment: Vec<(String, String)>,
+    pub timeout: Duration,
+}
+
+/// *Invariant:* a queue exists only while a thread serves it.
+#[derive(Clone, Default)]
+pub struct Queues(Arc<(Mutex<BTreeMap<Key, Queue>>, Condvar)>);
+
+#[derive(Default)]
+struct Queue {
+    waiting: VecDeque<Delivery>,
+    threads: usize,
+    has_overflowed: bool,
+}
+
+impl Queues {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<Key, Queue>> {
+        self.0.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn submit(&self, key: Key, delivery: Delivery) {
+        let mut queues = self.lock();
+        let queue = queues.entry(key.clone()).or_default();
+        queue.waiting.push_back(delivery);
+        if queue.threads < RUNNING_MAX {
+            let (shared, key) = (self.clone(), key.clone());
+            queue.threads +=
+                usize::from(std::thread::Builder::new().spawn(move || shared.serve(&key)).is_ok());
+        }
+        if queue.waiting.len() > WAITING_MAX || queue.threads == 0 {
+            queue.waiting.pop_front();
+            if !std::mem::replace(&mut queue.has_overflowed, true) {
+                tracing::warn!(
+                    alert = key.0,
+                    "an alert agent cannot keep up, so its oldest events are dropped; make it faster or lower its timeout"
+                );
+            }
+        }
+        if queue.threads == 0 {
+            queues.remove(&key);
+        }
+    }
+
+    fn serve(&self, key: &Key) {
+        while let Some(delivery) = self.next(key) {
+            if let Err(why) = delivery.run() {
+                let (alert, path) = (&key.0, delivery.path);
+                tracing::warn!(
+                    alert,
+                    path,
+                    why,
+                    "an alert agent failed, so its recipient may have missed an event"
+                );
+            }
+        }
+    }
+
+    fn next(&self, key: &Key) -> Option<Delivery> {
+        let mut queues = self.lock();
+        let queue = queues.get_mut(key)?;
+        let next = queue.waiting.pop_front();
+        queue.threads -= usize::from(next.is_none());
+        if queue.threads == 0 {
+            queues.remove(key);
+            self.0.1.notify_all();
+        }
+        next
+    }
+
+    pub fn drain(&self, timeout: Duration) {
+        drop(self.0.1.wait_timeout_while(self.lock(), timeout, |queues| !queues.is_empty()));
+    }
+}
+
+impl Delivery {
+    fn run(&self) -> Result<(), String> {
+        let mut command = (self.command)(&self.path);
+        let ended = run_unrecorded(command.envs(self.environment.iter().cloned()), self.timeout)
+            .map_err(|why| format!("cannot run {}: {why}", command.get_program().display()))?;
+        let variables = Attributes::from_iter(self.environment.iter().cloned());
+        match ended.status {
+            Some(status) if status.success() => Ok(()),
+            Some(status) => Err(format!("{status}: {}", outcome::reason(&ended.redacted_output(&variables)))),
+            None => Err(format!("it was killed after its timeout of {:?}", self.timeout)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn script(text: &str, timeout: Duration) -> Delivery {
+        let command = |text: &str| {
+            let mut shell = Command::new("sh");
+            shell.args(["-c", text]);
+            shell
+        };
+        Delivery { path: text.to_owned(), command, environment: Vec::new(), timeout }
+    }
+
+    #[test]
+    fn a_hung_agent_is_bounded_and_delays_no_other() {
+        let (queues, directory) = (Queues::default(), tempfile::tempdir().unwrap());
+        let (hung, long) = (("hung".to_owned(), String::new()), Duration::from_secs(60));
+        let flag = directory.path().join("flag").display().to_string();
+        for _ in 0..2 * WAITING_MAX {
+            queues.submit(hung.clone(), script(&format!("until test -e {flag}; do sleep 0.2; done"), long));
+        }
+        let waiting = std::mem::take(&mut queues.lock().get_mut(&hung).unwrap().waiting);
+        assert!(waiting.len() <= WAITING_MAX && queues.lock()[&hung].threads == RUNNING_MAX);
+        queues.submit(Key::default(), script(&format!("touch {flag}"), long));
+        queues.drain(long / 2);
+        assert!(queues.lock().is_empty());
+    }
+
+    #[test]
+    fn a_failure_says_why() {
+        assert!(script("sleep 60", Duration::from_millis(50)).run().unwrap_err().contains("timeout"));
+        assert_eq!(
+            script("echo no; exit 3", Duration::from_secs(60)).run().unwrap_err(),
+            "exit status: 3: no"
+        );
+    }
+}
