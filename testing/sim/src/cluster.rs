@@ -1,6 +1,7 @@
 //! Deterministic simulation of cluster membership: nodes and a witness run the real engine, on drifting
 //! clocks and over a network that loses, delays and partitions.
 
+mod changes;
 pub(crate) mod faults;
 pub(crate) mod load;
 mod network;
@@ -19,25 +20,35 @@ const SIZES: [u32; 8] = [2, 2, 2, 3, 3, 4, 5, 7];
 /// tolerates.
 pub(crate) const DRIFT_PERMILLE: u64 = 5;
 
-/// Runs the simulations of membership and of [resources] for one seed. With `tracing`, it prints every event.
+/// Runs the simulations of membership, of changing settings and of [resources] for one seed. With `tracing`, it prints every event.
 pub fn run(seed: u64, tracing: bool) -> Outcome {
     let membership: Outcome = run_with_drift(seed, tracing, DRIFT_PERMILLE);
-    if membership.fault.is_some() {
-        return membership;
-    }
-    let resources: Outcome = resources::run(seed, tracing);
-    Outcome {
-        fault: resources.fault,
-        trace_hash: membership.trace_hash ^ resources.trace_hash,
-        events: membership.events + resources.events,
-        requests: membership.requests + resources.requests,
-    }
+    let changes =
+        |seed, tracing| run_scenario(World::new(seed, tracing, DRIFT_PERMILLE, &SIZES, |_| ()), changes::run);
+    let parts: [fn(u64, bool) -> Outcome; 2] = [changes, resources::run];
+    parts.into_iter().fold(membership, |before, part| {
+        if before.fault.is_some() {
+            return before;
+        }
+        let next = part(seed, tracing);
+        Outcome {
+            fault: next.fault,
+            trace_hash: before.trace_hash ^ next.trace_hash,
+            events: before.events + next.events,
+            requests: before.requests + next.requests,
+        }
+    })
 }
 
 /// Runs the membership simulation for one seed, with clocks that drift by up to `drift_permille`. This may
 /// exceed the drift that the protocol is designed for.
 pub fn run_with_drift(seed: u64, tracing: bool, drift_permille: u64) -> Outcome {
-    let mut world = World::new(seed, tracing, drift_permille, &SIZES, |_| ());
-    let fault = crate::catch_panic(|| scenario::run(&mut world)).or(world.fault.take());
+    run_scenario(World::new(seed, tracing, drift_permille, &SIZES, |_| ()), |world| {
+        scenario::run(world, &scenario::STEPS)
+    })
+}
+
+fn run_scenario(mut world: World<()>, scenario: fn(&mut World<()>)) -> Outcome {
+    let fault = crate::catch_panic(|| scenario(&mut world)).or(world.fault.take());
     Outcome { fault, trace_hash: world.trace_hash, events: world.events, requests: world.leases_granted }
 }

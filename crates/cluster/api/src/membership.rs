@@ -15,8 +15,8 @@ pub enum Request {
     /// than release 0.2.0.
     ExpectVotes(u32),
     CancelWaitForAll,
-    /// The administrator promises to start the absent nodes only where they can reach this partition.
-    StayOff,
+    /// All members are to read corosync.conf and the key again.
+    Reload,
 }
 
 /// The cluster daemon's reply to a [`Request`].
@@ -72,6 +72,17 @@ pub struct Status {
     pub token_ms: Option<u64>,
     #[serde(default)]
     pub consensus_ms: Option<u64>,
+    /// The node that `auto_tie_breaker` favours.
+    #[serde(default)]
+    pub tie_breaker: Option<u32>,
+    #[serde(default)]
+    pub last_man_standing: bool,
+    /// Shared storage waits until a node is fenced that no member has seen.
+    #[serde(default)]
+    pub awaits_startup_fencing: bool,
+    /// The settings of `totem` and `quorum` as the daemon has read them, under their dotted names.
+    #[serde(default)]
+    pub settings: Vec<(String, String)>,
 }
 
 impl Status {

@@ -12,7 +12,7 @@ const TOTEM: &str = "it tunes Corosync's wire protocol, and Lockstep has its own
 const UNICAST: &str = "heartbeats go by unicast UDP to every address in the node list";
 const LOGGING: &str = "the daemon logs to the journal, as configured for all of Lockstep";
 const PROCESS: &str = "it tunes the corosync process";
-const MAJORITY: &str = "quorum is always a majority of the configured votes; a witness can break ties";
+const MAJORITY: &str = "quorum is a majority of the configured votes; `corosync-cfgtool -R` changes them";
 
 /// The support table for corosync.conf, from which warnings and the manual page are generated.
 #[rustfmt::skip]
@@ -37,7 +37,7 @@ pub const COROSYNC_KEYS: &[Keys] = &[
         rrp_problem_count_mcast_threshold rrp_token_expired_timeout rrp_autorecovery_check_timeout", UNICAST),
     no_effect("totem", "nodeid clear_node_high_bit", "node ids come from the node list"),
     no_effect("totem", "block_unlisted_ips", "only the nodes of the node list are ever admitted"),
-    no_effect("totem", "config_version", "nodes whose membership settings differ refuse each other"),
+    no_effect("totem", "config_version", "members may differ in their settings, and then need a quorum by each"),
     no_effect("totem", "cluster_uuid", "it is a label for management tools"),
     implemented("totem.interface", "mcastport", "The heartbeat port of all links, taken from the first interface (default 5405)"),
     unsupported("totem.interface", "knet_transport", &["udp"], UNICAST),
@@ -48,8 +48,12 @@ pub const COROSYNC_KEYS: &[Keys] = &[
     implemented("quorum", "two_node", "Marks a two-node cluster and turns wait_for_all on"),
     implemented("quorum", "wait_for_all", "After a cold start, wait for all nodes before granting quorum"),
     unsupported("quorum", "provider", &["corosync_votequorum", "quorum_cman"], MAJORITY),
-    unsupported("quorum", "last_man_standing auto_tie_breaker allow_downscale expected_votes_tracking", OFF, MAJORITY),
-    no_effect("quorum", "last_man_standing_window auto_tie_breaker_node leaving_timeout", "it tunes a feature that is unsupported"),
+    implemented("quorum", "auto_tie_breaker", "Exactly half of the votes are a quorum if they include one chosen node"),
+    implemented("quorum", "auto_tie_breaker_node", "That node: `lowest` (the default), `highest`, or a nodeid"),
+    implemented("quorum", "last_man_standing", "Lost nodes no longer count, once the others have kept their quorum for a while"),
+    implemented("quorum", "last_man_standing_window", "That time in milliseconds (default 10000)"),
+    unsupported("quorum", "allow_downscale expected_votes_tracking", OFF, MAJORITY),
+    no_effect("quorum", "leaving_timeout", "it tunes a feature that is unsupported"),
     no_effect("quorum", "votes", "votes come from the node list"),
     implemented("quorum.device", "votes", "The witness's votes (default 1)"),
     unsupported("quorum.device", "model", &["net", "disk"], "a witness is a machine or a disk"),

@@ -15,6 +15,7 @@ mod cman_keys;
 mod corosync_keys;
 mod dlm;
 mod fencing;
+mod quorum;
 mod section;
 mod settings;
 mod table;

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use cluster_format::Config;
+use cluster_format::{Config, QuorumRule, TOKEN_RANGE_MS, TieBreaker};
 use conf::{Diagnostic, Files, Sources, Span};
 use sha2::{Digest, Sha256};
 use support::{Risk, Unsupported};
@@ -38,8 +38,8 @@ pub const PORT: u16 = 5405;
 /// The maximum number of addresses for one node: `ring0_addr` to `ring7_addr`.
 pub const LINKS_MAX: usize = 8;
 
-/// The values of `token` that the membership protocol works with.
-const TOKEN_RANGE_MS: std::ops::RangeInclusive<u64> = 100..=600_000;
+/// A heartbeat has room for two incarnations of this many nodes.
+const NODES_MAX: usize = 128;
 
 /// One node from the `nodelist` or from cluster.conf.
 #[derive(Clone, Debug)]
@@ -66,7 +66,7 @@ pub struct Witness {
 }
 
 /// Where the witness is: on a machine outside the cluster, or on a small disk that all nodes share.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Eq, PartialEq)]
 pub enum WitnessLocation {
     /// A witness daemon at this address or host name (`net { host: … }` in corosync.conf).
     Machine(String),
@@ -93,8 +93,14 @@ pub struct Settings {
     pub two_node: bool,
     /// `expected_votes`, or 0. It takes effect only if it exceeds the votes of the nodes and the witness.
     pub expected_votes: u32,
+    /// `auto_tie_breaker`, with its node.
+    pub tie_breaker: Option<TieBreaker>,
+    /// The `last_man_standing_window`, if `last_man_standing` is on.
+    pub standing_window: Option<Duration>,
     /// The `watchdog_device` that resets this node if it cannot stop its resources.
     pub watchdog: Option<PathBuf>,
+    /// The settings of `totem` and `quorum` as they are written, each under its dotted name.
+    pub written: Vec<(String, String)>,
     /// Warnings for the daemon's log: unknown names, and the unsupported settings.
     pub warnings: Vec<Diagnostic>,
     /// Settings that Corosync or cman would act on and Lockstep does not. None of them endangers data.
@@ -197,6 +203,8 @@ impl Settings {
         }
 
         let two_node = quorum.switch("two_node")?.unwrap_or(false);
+        let tie_breaker = crate::quorum::tie_breaker(&quorum, &nodes, &mut unsupported)?;
+        let standing_window = crate::quorum::standing_window(&quorum, &mut unsupported)?;
         let device = quorum.merged("device");
         let asks_for = |key| totem.value(key).is_some_and(|(algorithm, _)| algorithm != "none");
         let needs_tls = device.merged("net").value("tls").is_some_and(|(tls, _)| tls == "required");
@@ -207,9 +215,13 @@ impl Settings {
             token,
             consensus: ms("consensus")?.map_or(token * 6 / 5, Duration::from_millis),
             waits_for_all: quorum.switch("wait_for_all")?.unwrap_or(two_node),
-            two_node,
+            // As in Corosync, a tie breaker takes precedence.
+            two_node: two_node && tie_breaker.is_none(),
+            tie_breaker,
+            standing_window,
             expected_votes: quorum.read("expected_votes", "a number")?.unwrap_or(0),
             watchdog: watchdog.filter(|device| !["", "off"].contains(device)).map(PathBuf::from),
+            written: written(&[&totem, &quorum]),
             warnings,
             unsupported,
             key_file: totem.value("keyfile").map_or(AUTHKEY, |(path, _)| path).into(),
@@ -232,7 +244,7 @@ impl Settings {
         settings.key_file = cman.key_file.unwrap_or(settings.key_file);
         settings.unsupported.extend(cman.unsupported);
         // Taking these from cluster.conf would keep this node from joining one that takes them from corosync.conf.
-        let (votes, port) = (settings.config().expected_votes(), u32::from(settings.port));
+        let (votes, port) = (settings.config().rule.expected_votes(), u32::from(settings.port));
         let differing = [
             (
                 cman.expected_votes.filter(|(configured, _)| *configured > votes),
@@ -250,29 +262,40 @@ impl Settings {
 
     /// The parameters for the membership state machines.
     pub fn config(&self) -> Config {
-        let config = Config {
+        let rule = QuorumRule {
             votes: self.nodes.iter().map(|node| (node.id, node.votes)).collect(),
             witness_votes: self.witness.as_ref().map_or(0, |witness| witness.votes),
             expected_votes: self.expected_votes,
+            tie_breaker: self.tie_breaker,
+            standing: None,
+        };
+        Config {
             token: self.token,
             consensus: self.consensus,
             heartbeat_interval: self.token / HEARTBEATS_PER_TOKEN,
-            waits_for_all: self.waits_for_all,
-        };
-        // Without `two_node`, Corosync would not let one of two nodes start alone either.
-        Config { waits_for_all: config.waits_for_all || config.is_pair() && !self.two_node, ..config }
+            // Without `two_node`, Corosync would not let one of two nodes start alone either.
+            waits_for_all: self.waits_for_all || rule.is_pair() && !self.two_node,
+            standing_window: self.standing_window.filter(|_| !rule.is_pair()),
+            rule,
+        }
     }
 
-    /// A hash of the settings that must match for nodes to reach the same decisions. It is sent with all
-    /// traffic, so every release must compute the same value from the same files.
+    /// A hash of the cluster's name, which must be the same on all nodes.
+    pub fn name_digest(&self) -> [u8; 8] {
+        let hash = Sha256::digest(&self.cluster_name);
+        std::array::from_fn(|index| hash[index])
+    }
+
+    /// A hash of the settings that releases up to 0.2.0, and a witness disk, need to be the same on all nodes. Every release
+    /// must compute the same value from the same files.
     pub fn digest(&self) -> [u8; 8] {
         let Self { cluster_name, witness, token, consensus, waits_for_all, .. } = self;
         let mut text =
             format!("{cluster_name}\n{} {} {waits_for_all}\n", token.as_millis(), consensus.as_millis());
         text += &format!("0 {}\n", witness.as_ref().map_or(0, |witness| witness.votes));
         let config = self.config();
-        if config.expected_votes() != config.configured_votes() {
-            text += &format!("expected {}\n", config.expected_votes());
+        if config.rule.expected_votes() != config.rule.configured_votes() {
+            text += &format!("expected {}\n", config.rule.expected_votes());
         }
         text.extend(self.nodes.iter().map(|node| format!("{} {}\n", node.id, node.votes)));
         let hash = Sha256::digest(text);
@@ -280,8 +303,17 @@ impl Settings {
     }
 }
 
-fn degraded(setting: String, reason: String, span: Span) -> Finding {
+pub(crate) fn degraded(setting: String, reason: String, span: Span) -> Finding {
     Finding { unsupported: Unsupported { setting, reason, risk: Risk::Degraded }, span }
+}
+
+fn written(sections: &[&Section]) -> Vec<(String, String)> {
+    let all = sections
+        .iter()
+        .flat_map(|section| section.settings().map(|(key, value, _)| (&section.name, key, value)));
+    all.filter(|(_, key, _)| *key != "key")
+        .map(|(name, key, value)| (format!("{name}.{key}"), value.to_owned()))
+        .collect()
 }
 
 fn nodes(list: &Section) -> Result<Vec<Node>, Diagnostic> {
@@ -317,6 +349,13 @@ fn witness(device: &Section) -> Result<Witness, Diagnostic> {
 fn check(nodes: &[Node]) -> Result<(), Diagnostic> {
     if nodes.is_empty() {
         return Err(Diagnostic::error_without_place("a cluster without nodes"));
+    }
+    if let Some(node) = nodes.get(NODES_MAX) {
+        return Err(Diagnostic::error(
+            "too many nodes",
+            node.span,
+            format!("a cluster has at most {NODES_MAX}"),
+        ));
     }
     for (index, node) in nodes.iter().enumerate() {
         if node.addresses.len() > LINKS_MAX {

@@ -36,7 +36,7 @@ fn a_corosync_3_file_is_read() {
     assert_eq!((settings.token, settings.consensus), (Duration::from_secs(3), Duration::from_millis(3600)));
     assert!(settings.waits_for_all && settings.two_node);
     let config = settings.config();
-    assert_eq!((config.quorum(), config.witness_votes), (2, 1));
+    assert_eq!((config.rule.quorum(), config.rule.witness_votes), (2, 1));
     assert_eq!(settings.nodes[1].name, "10.0.0.2");
 }
 
@@ -61,7 +61,7 @@ fn expected_votes_can_only_raise_the_quorum() {
     for (expected, quorum, is_as_without) in [(2, 2, true), (3, 2, true), (5, 3, false)] {
         let text = MODERN.replace("two_node: 1", &format!("expected_votes: {expected}"));
         let settings = read(&text, None).unwrap();
-        assert_eq!(settings.config().quorum(), quorum);
+        assert_eq!(settings.config().rule.quorum(), quorum);
         let without = read(MODERN.replace("  two_node: 1\n", ""), None).unwrap();
         assert_eq!(settings.digest() == without.digest(), is_as_without);
     }
@@ -83,13 +83,10 @@ fn ignored_settings_cause_warnings() {
     };
     assert_eq!(remarks(MODERN), [""; 0]);
     assert_eq!(remarks(TOTEM), [""; 0]);
-    let text = MODERN.replace("two_node: 1", "two_nodes: 1\n  last_man_standing: 1");
+    let text = MODERN.replace("two_node: 1", "two_nodes: 1\n  allow_downscale: 1");
     let remarks = remarks(&text.replace("nodelist", "nodelists"));
     assert_eq!(remarks[..2], ["corosync.conf has no section `nodelists`", "quorum has no key `two_nodes`"]);
-    assert!(
-        remarks[2].contains("corosync.conf:22: quorum.last_man_standing: 1 is unsupported"),
-        "{remarks:?}"
-    );
+    assert!(remarks[2].contains("corosync.conf:22: quorum.allow_downscale: 1 is unsupported"), "{remarks:?}");
     assert_eq!(remarks.len(), 3);
 }
 
@@ -124,9 +121,29 @@ fn unsupported(corosync: &str, cluster: Option<&str>) -> Vec<String> {
 }
 
 #[test]
+fn a_tie_breaker_replaces_two_node_and_an_unusable_one_is_named() {
+    let pair = MODERN.split("  device").next().unwrap();
+    for (node, expected, is_named) in
+        [("lowest", Some(1), false), ("highest", Some(2), false), ("2 1", Some(2), true), ("7", None, true)]
+    {
+        let text = format!("{pair}auto_tie_breaker: 1\nauto_tie_breaker_node: {node}\n}}\n");
+        let settings = read(&text, None).unwrap();
+        assert_eq!(
+            (settings.config().rule.tie_breaking_node(), settings.two_node),
+            (expected, expected.is_none())
+        );
+        assert_eq!(
+            unsupported(&text, None),
+            Vec::from_iter(is_named.then(|| format!("quorum.auto_tie_breaker_node: {node}")))
+        );
+    }
+}
+
+#[test]
 fn unsupported_settings_are_named_unless_they_are_off() {
     for (from, to, expected) in [
-        ("two_node: 1", "auto_tie_breaker: 0", None),
+        ("two_node: 1", "allow_downscale: 0", None),
+        ("two_node: 1", "allow_downscale: 1", Some("quorum.allow_downscale: 1")),
         ("two_node: 1", "auto_tie_breaker: 1", Some("quorum.auto_tie_breaker: 1")),
         ("ffsplit", "lms", Some("quorum.device.net.algorithm: lms")),
         ("votes: 1", "heuristics {\nexec_ping: ping\nmode: off\n}", None),

@@ -56,6 +56,23 @@ impl Membership {
         &self.view
     }
 
+    pub fn config(&self) -> &Config {
+        &self.config
+    }
+
+    pub fn me(&self) -> Member {
+        self.me
+    }
+
+    /// Takes up changed settings. A node that they add has never run anything.
+    pub fn reconfigure(&mut self, config: Config) {
+        let is_member = |node: &NodeId| self.view.members.iter().any(|member| member.node == *node);
+        let added =
+            config.rule.votes.keys().filter(|node| !self.config.rule.lists(**node) && !is_member(node));
+        self.fenced.extend(added);
+        self.config = config;
+    }
+
     /// The sequence number of the Corosync ring that the current view belongs to.
     pub fn ring(&self) -> u64 {
         self.view.id.number >> 32
@@ -118,7 +135,7 @@ impl Membership {
     fn all_absent_nodes_are_fenced(&self) -> bool {
         let is_in = |node: &NodeId| self.view.members.iter().any(|member| member.node == *node);
         self.reports.len() == self.view.members.len()
-            && self.config.votes.keys().all(|node| is_in(node) || self.is_fenced(*node))
+            && self.config.rule.votes.keys().all(|node| is_in(node) || self.is_fenced(*node))
     }
 
     fn heartbeat(&self, now: Instant) -> Heartbeat {
@@ -156,13 +173,9 @@ mod tests {
     impl Group {
         fn of(nodes: &[NodeId]) -> Self {
             let config = Config {
-                votes: (1..=3).map(|node| (node, 1)).collect(),
-                witness_votes: 0,
-                expected_votes: 0,
+                rule: cluster_format::QuorumRule::of_equals(3, 0),
                 token: Duration::from_secs(1),
-                consensus: Duration::from_secs(1),
-                heartbeat_interval: Duration::from_millis(100),
-                waits_for_all: false,
+                ..Config::default()
             };
             Self(nodes.iter().map(|&node| (node, Membership::new(config.clone(), member(node)))).collect())
         }

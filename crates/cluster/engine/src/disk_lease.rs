@@ -11,6 +11,7 @@
 //! claimant waits as long again without writing, and holds the lease if its record is still there. A holder
 //! that renews too late must claim again.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_format::{Config, Heartbeat, LeaseRecord, Member, PeerEntry, ViewHistory, ViewId, WITNESS};
@@ -139,12 +140,13 @@ impl DiskLease {
 
     /// Whether the view has quorum with the witness disk's votes but not without them.
     fn needs_disk_vote(&self, view: &View) -> bool {
-        let (own, quorum) = (self.config.votes_of_all(&view.members), self.config.quorum());
-        own < quorum && own + self.config.witness_votes >= quorum
+        let (own, quorum) = (self.config.rule.votes_of_all(&view.members), self.config.rule.quorum());
+        own < quorum && own + self.config.rule.witness_votes >= quorum
     }
 
     fn claim_backoff(&self, weight: u32) -> Duration {
-        let rank = self.config.votes.keys().position(|node| *node == self.me.node).unwrap_or_default() as u32;
+        let rank =
+            self.config.rule.votes.keys().position(|node| *node == self.me.node).unwrap_or_default() as u32;
         let idle = if weight == 0 { self.config.token / 2 } else { Duration::ZERO };
         idle + self.config.heartbeat_interval * rank
     }
@@ -165,6 +167,7 @@ impl DiskLease {
             view: view.id,
             write_history,
             entries: vec![row],
+            terms: Some(Arc::new(self.config.terms())),
             ..Heartbeat::default()
         }
     }

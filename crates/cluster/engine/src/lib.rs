@@ -23,6 +23,7 @@
 pub mod corosync;
 mod disk_lease;
 pub mod dlm;
+mod known_terms;
 mod membership;
 mod partitions;
 mod vote_leases;
@@ -30,5 +31,6 @@ mod witness;
 
 pub use cluster_format::{Config, WITNESS};
 pub use disk_lease::DiskLease;
+pub use known_terms::Mismatch;
 pub use membership::{Action, Event, Membership, View, WriteLease};
 pub use witness::Witness;

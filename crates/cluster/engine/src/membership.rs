@@ -2,10 +2,16 @@
 //! holds.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
 
-use cluster_format::{Config, Heartbeat, Member, NodeId, PeerEntry, ViewHistory, ViewId, WITNESS};
+use cluster_format::{
+    Config, Heartbeat, Member, NodeId, PeerEntry, QuorumRule, Terms, ViewHistory, ViewId, WITNESS,
+    vote_lease_duration,
+};
 use units::Instant;
 
+use crate::known_terms::{KnownTerms, Mismatch};
 use crate::partitions::partition_of;
 use crate::vote_leases::VoteLeases;
 
@@ -27,6 +33,8 @@ pub enum Event {
     OthersOff,
     /// The administrator has cancelled `wait_for_all`.
     Admit,
+    /// The settings have changed. They list all members, and the nodes that they no longer list are off.
+    Reconfigure(Config),
     /// This node is shutting down cleanly and has stopped writing.
     Leave,
     /// This value of [`Membership::last_write_view`] is now durable, so it will survive a restart.
@@ -70,11 +78,14 @@ pub struct WriteLease {
 
 #[derive(Debug)]
 struct Peer {
-    received_at: Instant,
+    /// When the peer counts as lost, unless another heartbeat arrives.
+    expires_at: Instant,
     heartbeat: Heartbeat,
     /// The time since which the peer has been proposing a view without this node, although it receives this
     /// node's heartbeats.
     refuses_since: Option<Instant>,
+    /// Its settings do not fit. It is not reported as reachable, so that it does not give up on this node.
+    is_kept_out: bool,
     /// The send time, on the peer's clock, of the peer's latest heartbeat that this node answered with a
     /// quorum vote for that peer.
     granted_ns: Option<u64>,
@@ -88,6 +99,9 @@ struct Peer {
 #[derive(Debug)]
 pub struct Membership {
     config: Config,
+    terms: KnownTerms,
+    /// The token timeout of the witness, once it has answered.
+    witness_token: Option<Duration>,
     me: Member,
     weight: u32,
     /// The node sends no heartbeats before this time, because it may have given votes before its restart that
@@ -104,6 +118,8 @@ pub struct Membership {
     /// The latest incarnation of each node that was ever seen.
     last_incarnations: BTreeMap<NodeId, Member>,
     view: View,
+    /// Since when all members have known of a write lease in this view.
+    agreed_since: Option<Instant>,
     proposed: Vec<Member>,
     accepted: Option<ViewId>,
     /// The highest view number that this node has proposed, or has seen among the views reported to have held
@@ -119,8 +135,6 @@ pub struct Membership {
     /// The membership views in which some node was allowed to write, as this node announces them in its
     /// heartbeats. They are its own views, once saved to disk, and views that excluded it.
     write_history: ViewHistory,
-    /// The membership view whose members have all reported that they know of a write lease in it.
-    agreed: Option<ViewId>,
     /// The ids of the latest membership views that this node was in or has learned of.
     known_views: VecDeque<ViewId>,
     /// This node has learned that it was evicted: other nodes held a write lease in a view that it did not
@@ -151,10 +165,12 @@ impl Membership {
         let silent_until = now + config.vote_lease_duration();
         let alone = ViewId { number: last_write_view.number + 1, coordinator: me };
         Self {
+            terms: KnownTerms::new(config.terms()),
+            witness_token: None,
             me,
             weight: 0,
             silent_until,
-            is_admitted: !(config.waits_for_all || config.is_pair()),
+            is_admitted: !(config.waits_for_all || config.rule.is_pair()),
             is_sole: false,
             is_leaving: false,
             peers: BTreeMap::new(),
@@ -169,7 +185,7 @@ impl Membership {
             write_lease: WriteLease::default(),
             last_write_view,
             write_history: ViewHistory::default().with(last_write_view),
-            agreed: None,
+            agreed_since: None,
             known_views: VecDeque::from([last_write_view, alone]),
             was_evicted: false,
             needs_new_view: false,
@@ -178,6 +194,62 @@ impl Membership {
             deadline: silent_until,
             config,
         }
+    }
+
+    /// Extends the silence after the start, because the previous incarnation had this longer token timeout.
+    pub fn honour_earlier_token(&mut self, now: Instant, token: Duration) {
+        self.silent_until = self.silent_until.max(now + vote_lease_duration(token));
+        (self.next_heartbeat, self.deadline) = (self.silent_until, self.silent_until);
+    }
+
+    /// The rule by which this node counts votes now.
+    pub fn rule(&self) -> &QuorumRule {
+        &self.terms.own().rule
+    }
+
+    /// The longest token timeout of a member. Votes may bind them for that long.
+    pub fn longest_token(&self) -> Duration {
+        self.terms.longest_token(&self.view.members)
+    }
+
+    /// The members, and the former members that may still be running, whose settings differ from this node's.
+    pub fn differing_nodes(&self) -> impl Iterator<Item = (NodeId, &Terms)> {
+        self.terms.differing()
+    }
+
+    /// Why a node whose heartbeats arrive is kept out of the view, if that is for its settings.
+    pub fn mismatch(&self, now: Instant, node: NodeId) -> Option<Mismatch> {
+        let candidate = &self.peers.get(&node)?.heartbeat;
+        if self.view.members.contains(&candidate.from) {
+            return None;
+        }
+        let members = self.member_heartbeats().map(|it| (it.from.node, self.terms.of(it)));
+        let witness = self.has_vote(now, WITNESS).then_some(WITNESS);
+        let running = self.peers.keys().copied().chain([self.me.node]).chain(witness);
+        self.terms.mismatch(candidate, members.chain([(self.me.node, self.terms.own())]), running)
+    }
+
+    fn member_heartbeats(&self) -> impl Iterator<Item = &Heartbeat> {
+        self.peers.values().map(|peer| &peer.heartbeat).filter(|it| self.view.members.contains(&it.from))
+    }
+
+    /// Whether the view would go on with a write lease under other settings.
+    pub fn would_keep_lease(&self, now: Instant, config: &Config, keeps_witness: bool) -> bool {
+        let standing = self.rule().standing.clone().filter(|_| config.standing_window.is_some());
+        let witness = (keeps_witness && self.has_vote(now, WITNESS)).then_some(WITNESS);
+        let voters = self.view.members.iter().map(|member| member.node).chain(witness);
+        self.is_sole
+            || self.would_be_sole(now, config)
+            || QuorumRule { standing, ..config.rule.clone() }.is_quorum(voters)
+    }
+
+    /// A node that writes alone may go on beside a partner that is off, or new and so unable to start without it.
+    fn would_be_sole(&self, now: Instant, config: &Config) -> bool {
+        let is_off = |node: &NodeId| self.gone.contains_key(node) || !self.config.rule.lists(*node);
+        self.view.members == [self.me]
+            && self.write_lease.until > now
+            && config.rule.is_pair()
+            && config.rule.votes.keys().all(|node| *node == self.me.node || is_off(node))
     }
 
     /// The current membership view: the set of nodes with which this node forms the cluster.
@@ -197,20 +269,20 @@ impl Membership {
     /// outside the view, because that node could still form a view with a member that is unaware of the
     /// lease.
     pub fn is_agreed(&self) -> bool {
-        self.agreed == Some(self.view.id)
+        self.agreed_since.is_some()
     }
 
     /// Whether this is a two-node cluster without a witness, in which a lone node cannot tell whether its
     /// peer is still running.
     pub fn is_pair(&self) -> bool {
-        self.config.is_pair()
+        self.config.rule.is_pair()
     }
 
     /// Whether this node may fence others. That needs quorum without the witness, except in a two-node
     /// cluster.
     pub fn may_fence(&self) -> bool {
         self.is_admitted
-            && (self.config.votes_of_all(&self.view.members) >= self.config.quorum() || self.config.is_pair())
+            && (self.rule().is_quorum(self.view.members.iter().map(|member| member.node)) || self.is_pair())
     }
 
     /// Whether `wait_for_all` no longer keeps this node from voting.
@@ -283,6 +355,7 @@ impl Membership {
             Event::Fenced(member) => self.mark_gone(member),
             Event::OthersOff => (self.is_sole, self.is_admitted) = (true, true),
             Event::Admit => self.is_admitted = true,
+            Event::Reconfigure(config) => self.reconfigure(now, config),
             Event::Leave => self.is_leaving = true,
             Event::Persisted(view) => self.write_history = self.write_history.with(view),
             Event::Timeout => {}
@@ -290,7 +363,7 @@ impl Membership {
         if now < self.silent_until {
             return;
         }
-        self.peers.retain(|_, peer| now.since(peer.received_at) < self.config.token);
+        self.peers.retain(|_, peer| now < peer.expires_at);
         self.propose_members(now);
         self.negotiate_view(now, out);
         if std::mem::take(&mut self.was_evicted) {
@@ -298,27 +371,72 @@ impl Membership {
             self.needs_new_view = self.view.members[0] == self.me;
             self.negotiate_view(now, out);
         }
+        self.learn_terms();
         self.admit(now);
         if !self.is_leaving && !self.needs_new_view {
             self.count_votes(now, out);
         }
         if self.has_view(self.write_history) && self.unagreed_peers().next().is_none() {
-            self.agreed = Some(self.view.id);
+            self.agreed_since.get_or_insert(now);
         }
+        self.follow_standing(now);
         let heartbeat = self.build_heartbeat(now);
         let comparable =
             Heartbeat { sent_ns: 0, entries: without_votes(&heartbeat.entries), ..heartbeat.clone() };
+        let interval = self.heartbeat_interval();
+        self.next_heartbeat = self.next_heartbeat.min(now + interval);
         if now >= self.next_heartbeat || self.last_sent.as_ref() != Some(&comparable) {
             self.last_sent = Some(comparable);
-            self.next_heartbeat = now + self.config.heartbeat_interval;
+            self.next_heartbeat = now + interval;
             out.push(Action::Send(heartbeat));
         }
         self.deadline = self.next_change(now);
     }
 
+    fn reconfigure(&mut self, now: Instant, config: Config) {
+        self.is_sole |= self.would_be_sole(now, &config);
+        self.terms.replace_own(config.terms(), config.standing_window.is_some());
+        self.peers.retain(|node, _| config.rule.lists(*node));
+        self.gone.retain(|node, _| config.rule.lists(*node));
+        // Their holders would count the votes given so far by the new token timeout.
+        self.peers.values_mut().for_each(|peer| peer.granted_ns = None);
+        (self.config, self.witness_token) = (config, None);
+    }
+
+    fn learn_terms(&mut self) {
+        for Peer { heartbeat, .. } in self.peers.values() {
+            if self.view.members.contains(&heartbeat.from) && !self.is_gone(heartbeat.from) {
+                self.terms.remember(heartbeat);
+                let standing = heartbeat.terms.as_ref().and_then(|terms| terms.rule.standing.as_ref());
+                standing
+                    .filter(|_| self.config.standing_window.is_some())
+                    .into_iter()
+                    .for_each(|it| self.terms.stand(it));
+            }
+        }
+    }
+
+    /// Applies Corosync's `last_man_standing` option.
+    fn follow_standing(&mut self, now: Instant) {
+        let has_lease = self.write_lease.view == self.view.id && self.write_lease.until > now;
+        if let Some((window, since)) =
+            self.config.standing_window.zip(self.agreed_since).filter(|_| has_lease)
+        {
+            self.terms.follow_view(self.view.id.number, &self.view.members, now.since(since) >= window);
+        }
+    }
+
+    /// A vote lasts for its voter's token timeout, so the shortest one sets the pace.
+    pub fn heartbeat_interval(&self) -> Duration {
+        let tokens =
+            self.peers.values().map(|peer| self.terms.of(&peer.heartbeat).token).chain(self.witness_token);
+        let shortest = tokens.fold(self.config.token, Duration::min);
+        self.config.heartbeat_interval.mul_f64(shortest.div_duration_f64(self.config.token))
+    }
+
     /// The next time at which a heartbeat is due, or a peer, consensus wait or vote lease times out.
     fn next_change(&self, now: Instant) -> Instant {
-        let silences = self.peers.values().map(|peer| peer.received_at + self.config.token);
+        let silences = self.peers.values().map(|peer| peer.expires_at);
         let refusals = self.peers.values().filter_map(|peer| peer.refuses_since);
         let consensus_deadlines =
             refusals.map(|since| since + self.config.consensus).filter(|end| *end > now);
@@ -329,6 +447,7 @@ impl Membership {
     fn receive_heartbeat(&mut self, now: Instant, heartbeat: Heartbeat) {
         let from = heartbeat.from;
         if from.node == WITNESS {
+            self.witness_token = Some(self.terms.of(&heartbeat).token);
             // Views with the witness's vote may have written. That means no eviction while this node's own
             // lease lasts.
             let is_over = heartbeat.view == self.view.id || self.write_lease.until <= now;
@@ -339,7 +458,7 @@ impl Membership {
             }
             return self.take_vote(&heartbeat);
         }
-        let is_known = self.config.votes.contains_key(&from.node) && from.node != self.me.node;
+        let is_known = self.config.rule.lists(from.node) && from.node != self.me.node;
         // A new incarnation stays silent until the old one has timed out, so a heartbeat from another one is
         // a delayed packet.
         let is_late = self
@@ -370,11 +489,14 @@ impl Membership {
             granted_ns = Some(heartbeat.sent_ns);
         }
         let refuses_since = before.and_then(|before| before.refuses_since);
-        self.peers.insert(from.node, Peer { received_at: now, heartbeat, refuses_since, granted_ns });
+        let expires_at = now + self.config.token.max(self.terms.of(&heartbeat).token);
+        self.peers
+            .insert(from.node, Peer { expires_at, heartbeat, refuses_since, is_kept_out: false, granted_ns });
     }
 
     fn mark_gone(&mut self, member: Member) {
         self.vote_leases.release(member);
+        self.terms.forget(member);
         self.gone.insert(member.node, member);
     }
 
@@ -407,13 +529,13 @@ impl Membership {
         self.known_views.push_back(view);
     }
 
-    /// Accepts the vote in a heartbeat from the current view. The vote lasts one token timeout, counted from
+    /// Accepts the vote in a heartbeat from the current view. The vote lasts one token timeout of its voter, counted from
     /// when this node sent the heartbeat that the vote answers.
     fn take_vote(&mut self, heartbeat: &Heartbeat) {
         let granted = heartbeat.entry(self.me).and_then(|entry| entry.granted_ns).map(Instant);
         if let Some(sent) = granted.filter(|_| heartbeat.view == self.view.id) {
             let until = self.votes.entry(heartbeat.from.node).or_default();
-            *until = (*until).max(sent + self.config.token);
+            *until = (*until).max(sent + self.terms.of(heartbeat).token);
         }
     }
 
@@ -425,10 +547,13 @@ impl Membership {
     /// keep proposing views without this node.
     fn propose_members(&mut self, now: Instant) {
         let me = self.me;
-        for peer in self.peers.values_mut() {
+        let kept_out: Vec<NodeId> =
+            self.peers.keys().copied().filter(|node| self.mismatch(now, *node).is_some()).collect();
+        for (node, peer) in &mut self.peers {
+            peer.is_kept_out = kept_out.contains(node);
             let reports = |of: fn(&PeerEntry) -> bool| peer.heartbeat.entry(me).is_some_and(of);
             let refuses = reports(|entry| entry.is_reachable) && !reports(|entry| entry.is_proposed);
-            peer.refuses_since = refuses.then(|| peer.refuses_since.unwrap_or(now));
+            peer.refuses_since = (refuses && !peer.is_kept_out).then(|| peer.refuses_since.unwrap_or(now));
         }
         let consensus = self.config.consensus;
         let is_waited_for = |peer: &&Peer| {
@@ -441,6 +566,7 @@ impl Membership {
             .peers
             .values()
             .filter(is_waited_for)
+            .filter(|peer| !peer.is_kept_out)
             .map(|peer| (peer.heartbeat.from, &peer.heartbeat))
             .collect();
         let reaches = |a: Member, b: Member| {
@@ -459,7 +585,7 @@ impl Membership {
         let wanted = if is_whole {
             all
         } else {
-            partition_of(me, &all, &self.config, |a, b| reaches(a, b) && reaches(b, a))
+            partition_of(me, &all, self.rule(), |a, b| reaches(a, b) && reaches(b, a))
         };
         if wanted != self.proposed {
             // Any view proposed or accepted so far had other members.
@@ -528,7 +654,7 @@ impl Membership {
     }
 
     fn install(&mut self, now: Instant, id: ViewId, out: &mut Vec<Action>) {
-        (self.accepted, self.needs_new_view) = (None, false);
+        (self.accepted, self.needs_new_view, self.agreed_since) = (None, false, None);
         // Writes in the view being installed are no eviction, because it includes this node.
         let write_views = self
             .proposed_peers()
@@ -558,7 +684,7 @@ impl Membership {
     /// Without the option, one of two nodes first gives its peer the time to answer, because it may then fence it.
     fn admit(&mut self, now: Instant) {
         let has_waited = !self.config.waits_for_all && now >= self.silent_until + self.config.token * 2;
-        let is_complete = self.view.members.len() == self.config.votes.len();
+        let is_complete = self.view.members.len() == self.config.rule.votes.len();
         let here = || self.proposed_peers().filter(|heartbeat| heartbeat.view == self.view.id);
         let is_let_in = here().any(|heartbeat| heartbeat.is_admitted)
             && here().filter(|heartbeat| heartbeat.is_admitted).all(|heartbeat| heartbeat.is_unbound);
@@ -569,8 +695,9 @@ impl Membership {
         if self.gives_votes(now) {
             self.votes.insert(self.me.node, now + self.config.token);
         }
-        self.is_sole &= self.quorum_until() <= now;
-        let until = self.quorum_until().max(self.alone_until()).max(self.sole_until());
+        let quorum_until = self.quorum_until();
+        self.is_sole &= quorum_until <= now;
+        let until = quorum_until.max(self.alone_until()).max(self.sole_until());
         let lease = WriteLease { view: self.view.id, until };
         if until > now && lease != self.write_lease {
             self.write_lease = lease;
@@ -579,24 +706,23 @@ impl Membership {
         }
     }
 
-    /// The time until which this node holds a quorum of votes.
+    /// The time until which this node holds a quorum of votes under every rule that it knows.
     fn quorum_until(&self) -> Instant {
-        let mut votes: Vec<_> =
-            self.votes.iter().map(|(node, until)| (*until, self.config.votes_of(*node))).collect();
+        let mut votes: Vec<_> = self.votes.iter().map(|(node, until)| (*until, *node)).collect();
         votes.sort_unstable_by(|a, b| b.cmp(a));
-        let mut sum = 0;
-        let enough = votes.into_iter().find(|(_, count)| {
-            sum += count;
-            sum >= self.config.quorum()
-        });
-        enough.map(|(until, _)| until).unwrap_or_default()
+        let until = |rule: &QuorumRule| {
+            let count =
+                (1..=votes.len()).find(|count| rule.is_quorum(votes[..*count].iter().map(|(_, node)| *node)));
+            count.map(|count| votes[count - 1].0).unwrap_or_default()
+        };
+        self.terms.rules().map(|rule| until(&rule)).min().unwrap_or_default()
     }
 
     /// The write lease deadline for a node that is alone in a two-node cluster because its peer was fenced or
     /// left cleanly. Zero in all other cases.
     fn alone_until(&self) -> Instant {
-        let is_alone = self.config.is_pair() && self.view.members == [self.me];
-        let other = self.config.votes.keys().find(|node| **node != self.me.node);
+        let is_alone = self.is_pair() && self.view.members == [self.me];
+        let other = self.config.rule.votes.keys().find(|node| **node != self.me.node);
         let is_gone = other.is_some_and(|other| self.gone.contains_key(other));
         let mine = self.votes.get(&self.me.node).copied();
         mine.filter(|_| is_alone && is_gone).unwrap_or_default()
@@ -611,7 +737,7 @@ impl Membership {
     fn build_heartbeat(&self, now: Instant) -> Heartbeat {
         let mut entries = PeerEntries::default();
         entries.entry_mut(self.me).is_reachable = true;
-        for peer in self.peers.values() {
+        for peer in self.peers.values().filter(|peer| !peer.is_kept_out) {
             let entry = entries.entry_mut(peer.heartbeat.from);
             (entry.is_reachable, entry.granted_ns) = (true, peer.granted_ns);
         }
@@ -636,6 +762,8 @@ impl Membership {
             is_sole: self.is_sole,
             weight: self.weight,
             entries: entries.0,
+            terms: Some(Arc::clone(self.terms.own())),
+            reads_terms: true,
         }
     }
 }

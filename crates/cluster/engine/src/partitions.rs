@@ -1,6 +1,6 @@
 //! Splits the cluster into fully connected partitions when some nodes cannot reach each other.
 
-use cluster_format::{Config, Member};
+use cluster_format::{Member, QuorumRule};
 
 /// Divides `all` into partitions in which every pair of members is `linked`, and returns the one that
 /// contains `me`. Partitions with more votes are chosen first, so nodes with the same link information
@@ -8,10 +8,10 @@ use cluster_format::{Config, Member};
 pub(crate) fn partition_of(
     me: Member,
     all: &[Member],
-    config: &Config,
+    rule: &QuorumRule,
     linked: impl Fn(Member, Member) -> bool,
 ) -> Vec<Member> {
-    let count = all.len();
+    let (count, tie_breaker) = (all.len(), rule.tie_breaking_node());
     let links: Vec<bool> =
         all.iter().flat_map(|&a| all.iter().map(move |&b| (a, b))).map(|(a, b)| linked(a, b)).collect();
     // Indexes into `all`.
@@ -28,10 +28,12 @@ pub(crate) fn partition_of(
             partition
         };
         let votes_of =
-            |partition: &[usize]| partition.iter().map(|at| config.votes_of(all[*at].node)).sum::<u32>();
-        // On equal votes, prefer the partition with the lower node ids.
-        let best =
-            remaining.iter().map(around).max_by(|a, b| votes_of(a).cmp(&votes_of(b)).then_with(|| b.cmp(a)));
+            |partition: &[usize]| partition.iter().map(|at| rule.votes_of(all[*at].node)).sum::<u32>();
+        let rank = |partition: &[usize]| {
+            (votes_of(partition), partition.iter().any(|at| Some(all[*at].node) == tie_breaker))
+        };
+        // Of equal partitions, prefer the one with the lower node ids.
+        let best = remaining.iter().map(around).max_by(|a, b| rank(a).cmp(&rank(b)).then_with(|| b.cmp(a)));
         let Some(best) = best else { return vec![me] };
         if best.iter().any(|at| all[*at] == me) {
             return best.into_iter().map(|at| all[at]).collect();
@@ -42,30 +44,19 @@ pub(crate) fn partition_of(
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-    use std::time::Duration;
-
-    use cluster_format::{Config, Member};
+    use cluster_format::{Member, QuorumRule};
 
     use super::partition_of;
 
     /// Returns the fully connected groups into which the nodes 1 to `nodes` split if only the pairs in
     /// `links` can reach each other.
     fn parts(nodes: u32, links: &[(u32, u32)]) -> Vec<Vec<u32>> {
-        let config = Config {
-            votes: (1..=nodes).map(|node| (node, 1)).collect::<BTreeMap<_, _>>(),
-            witness_votes: 0,
-            expected_votes: 0,
-            token: Duration::ZERO,
-            consensus: Duration::ZERO,
-            heartbeat_interval: Duration::ZERO,
-            waits_for_all: false,
-        };
+        let rule = QuorumRule::of_equals(nodes, 0);
         let all: Vec<_> = (1..=nodes).map(|node| Member { node, incarnation: 0 }).collect();
         let linked = |a: Member, b: Member| links.contains(&(a.node.min(b.node), a.node.max(b.node)));
         let mut found: Vec<Vec<u32>> = all
             .iter()
-            .map(|&me| partition_of(me, &all, &config, linked).iter().map(|member| member.node).collect())
+            .map(|&me| partition_of(me, &all, &rule, linked).iter().map(|member| member.node).collect())
             .collect();
         found.dedup();
         found

@@ -22,7 +22,9 @@ impl VoteLeases {
     /// Records a vote for `to` that binds the voter for `duration`.
     pub fn grant(&mut self, now: Instant, to: Member, duration: Duration) {
         self.until.retain(|_, until| *until > now);
-        self.until.insert(to, now + duration);
+        // An earlier vote may have been given under a longer token timeout.
+        let until = self.until.entry(to).or_default();
+        *until = (*until).max(now + duration);
     }
 
     /// Cancels the vote of a member that was fenced or left cleanly.

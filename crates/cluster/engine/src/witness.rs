@@ -3,8 +3,12 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
 
-use cluster_format::{Config, Heartbeat, Member, NodeId, PeerEntry, ViewHistory, ViewId, WITNESS};
+use cluster_format::{
+    Config, Heartbeat, Member, NodeId, PeerEntry, Terms, ViewHistory, ViewId, WITNESS, vote_lease_duration,
+};
 use units::Instant;
 
 use crate::vote_leases::VoteLeases;
@@ -21,6 +25,7 @@ struct Report {
 #[derive(Debug)]
 pub struct Witness {
     config: Config,
+    terms: Arc<Terms>,
     me: Member,
     silent_until: Instant,
     reports: BTreeMap<NodeId, Report>,
@@ -39,6 +44,7 @@ impl Witness {
         Self {
             silent_until: now + config.vote_lease_duration(),
             me: Member { node: WITNESS, incarnation },
+            terms: Arc::new(config.terms()),
             config,
             reports: BTreeMap::new(),
             supported: None,
@@ -56,7 +62,8 @@ impl Witness {
     /// Processes a node's heartbeat and returns the reply to that node, if any.
     pub fn handle_heartbeat(&mut self, now: Instant, heartbeat: Heartbeat) -> Option<Heartbeat> {
         let (from, sent_ns, view) = (heartbeat.from, heartbeat.sent_ns, heartbeat.view);
-        if !self.config.votes.contains_key(&from.node) || self.is_stale(&heartbeat) {
+        let terms = Arc::clone(heartbeat.terms.as_ref().unwrap_or(&self.terms));
+        if !self.config.rule.lists(from.node) || self.is_stale(&heartbeat) {
             return None;
         }
         for gone in heartbeat.members(|entry| entry.is_gone) {
@@ -78,22 +85,29 @@ impl Witness {
         if gives {
             self.vote_leases.grant(now, from, self.config.vote_lease_duration());
             // A view without quorum even with this vote cannot write, so it need not be recorded.
-            let votes = self.config.votes_of_all(members) + self.config.witness_votes;
-            if votes >= self.config.quorum() {
+            if terms.rule.is_quorum(members.iter().map(|member| member.node).chain([WITNESS])) {
                 self.write_history = self.write_history.with(view);
             }
         }
         let granted_ns = gives.then_some(sent_ns);
         let entry = PeerEntry { member: from, is_reachable: true, granted_ns, ..PeerEntry::default() };
         let (view, write_history) = (*supported, self.write_history);
-        Some(Heartbeat {
+        Some(Heartbeat { sent_ns: now.0, view, write_history, entries: vec![entry], ..self.introduction() })
+    }
+
+    /// A reply without a vote, which tells a node the terms of this witness.
+    pub fn introduction(&self) -> Heartbeat {
+        Heartbeat {
             from: self.me,
-            sent_ns: now.0,
-            view,
-            write_history,
-            entries: vec![entry],
+            terms: Some(Arc::clone(&self.terms)),
+            reads_terms: true,
             ..Heartbeat::default()
-        })
+        }
+    }
+
+    /// Extends the silence after the start, because the previous incarnation had this longer token timeout.
+    pub fn honour_earlier_token(&mut self, now: Instant, token: Duration) {
+        self.silent_until = self.silent_until.max(now + vote_lease_duration(token));
     }
 
     fn is_stale(&self, heartbeat: &Heartbeat) -> bool {
@@ -116,7 +130,7 @@ impl Witness {
         }
         let best = views().max_by_key(|heartbeat| {
             let members: Vec<_> = heartbeat.members(|entry| entry.is_in_view).collect();
-            (self.config.votes_of_all(&members), heartbeat.weight, Reverse(heartbeat.from))
+            (self.config.rule.votes_of_all(&members), heartbeat.weight, Reverse(heartbeat.from))
         });
         self.supported =
             best.map(|heartbeat| (heartbeat.view, heartbeat.members(|entry| entry.is_in_view).collect()));

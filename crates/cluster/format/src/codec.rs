@@ -1,4 +1,8 @@
-//! Wire encoding of a heartbeat: a fixed header followed by its entries, all big-endian.
+//! Wire encoding of a heartbeat: a fixed header followed by its entries and any terms, all big-endian.
+
+mod terms;
+
+use std::sync::Arc;
 
 use zerocopy::big_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -34,6 +38,8 @@ pub enum Malformed {
     /// The heartbeat's entries are not sorted by member, or a member appears twice.
     #[error("the heartbeat's entries are not sorted")]
     Unsorted,
+    #[error("the heartbeat's votes or token timeout are incomplete or out of range")]
+    Terms,
 }
 
 #[derive(Clone, Copy, FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned)]
@@ -74,6 +80,8 @@ const IS_LEAVING: u32 = 2;
 const IS_ADMITTED: u32 = 4;
 const IS_UNBOUND: u32 = 8;
 const IS_SOLE: u32 = 16;
+const READS_TERMS: u32 = 32;
+const HAS_TERMS: u32 = 64;
 
 #[derive(FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned)]
 #[repr(C)]
@@ -137,6 +145,8 @@ impl Heartbeat {
                 (self.is_admitted, IS_ADMITTED),
                 (self.is_unbound, IS_UNBOUND),
                 (self.is_sole, IS_SOLE),
+                (self.reads_terms, READS_TERMS),
+                (self.terms.is_some(), HAS_TERMS),
             ]),
             weight: self.weight.into(),
             from: self.from.into(),
@@ -160,6 +170,7 @@ impl Heartbeat {
             };
             bytes.extend_from_slice(entry.as_bytes());
         }
+        self.terms.iter().for_each(|terms| terms::encode(terms, &mut bytes));
         bytes
     }
 
@@ -176,10 +187,12 @@ impl Heartbeat {
             return Err(Malformed::Version(header.version.get()));
         }
         let count = header.entries.get();
-        let entries = <[EntryBytes]>::ref_from_bytes(rest).ok();
-        let entries =
-            entries.filter(|entries| entries.len() == usize::from(count) && entries.len() <= ENTRIES_MAX);
-        let entries = entries.ok_or(Malformed::Size { rows: count, bytes: bytes.len() })?;
+        let has_flag = |bit| header.flags.get() & bit != 0;
+        let entries = <[EntryBytes]>::ref_from_prefix_with_elems(rest, count.into()).ok();
+        let entries = entries.filter(|(entries, rest)| {
+            entries.len() <= ENTRIES_MAX && (rest.is_empty() || has_flag(HAS_TERMS))
+        });
+        let (entries, rest) = entries.ok_or(Malformed::Size { rows: count, bytes: bytes.len() })?;
         let entries: Vec<PeerEntry> = entries
             .iter()
             .map(|entry| {
@@ -197,7 +210,7 @@ impl Heartbeat {
         if !entries.is_sorted_by(|a, b| a.member < b.member) {
             return Err(Malformed::Unsorted);
         }
-        let has_flag = |bit| header.flags.get() & bit != 0;
+        let terms = has_flag(HAS_TERMS).then(|| terms::decode(rest).map(Arc::new).ok_or(Malformed::Terms));
         Ok(Self {
             from: header.from.into(),
             sent_ns: header.sent_ns.get(),
@@ -210,6 +223,8 @@ impl Heartbeat {
             is_sole: has_flag(IS_SOLE),
             weight: header.weight.get(),
             entries,
+            terms: terms.transpose()?,
+            reads_terms: has_flag(READS_TERMS),
         })
     }
 }

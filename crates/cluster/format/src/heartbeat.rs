@@ -1,6 +1,8 @@
 //! The membership heartbeat. Each one carries the sender's complete state, so any of them may be lost.
 
-use crate::{Member, ViewHistory, ViewId};
+use std::sync::Arc;
+
+use crate::{Member, Terms, ViewHistory, ViewId};
 
 /// The membership state of one node, with a [`PeerEntry`] for each member that it knows about.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
@@ -32,6 +34,10 @@ pub struct Heartbeat {
     pub weight: u32,
     /// What the heartbeat's sender knows about each cluster member, sorted by member.
     pub entries: Vec<PeerEntry>,
+    /// Releases up to 0.2.0 reject a heartbeat with terms. They accept only senders with their own settings.
+    pub terms: Option<Arc<Terms>>,
+    /// The sender is a later release than those.
+    pub reads_terms: bool,
 }
 
 /// What the sender of a heartbeat knows about one member, which may be the sender itself.

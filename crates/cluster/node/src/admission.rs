@@ -37,6 +37,11 @@ pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     Ok(listener)
 }
 
+/// Wakes the thread that waits in [`accept`].
+pub fn stop(listener: &TcpListener) {
+    let _ = rustix::net::shutdown(listener, rustix::net::Shutdown::Both);
+}
+
 /// Returns the next connection and its caller, or `None` once the listener has been shut down.
 pub fn accept(listener: &TcpListener) -> Option<(TcpStream, IpAddr)> {
     loop {

@@ -10,6 +10,7 @@ use cluster_api::membership::{Reply, Request};
 use cluster_conf::AUTHKEY;
 
 use crate::client::{CallError, call_daemon};
+use crate::configured::Configured;
 use crate::witness_disk::WitnessDisk;
 use crate::{daemon, fence_peer, key};
 
@@ -34,12 +35,9 @@ enum Command {
     },
     /// Confirm that absent nodes are powered off. Check first: if one is not, it may still write
     ///
-    /// Once all absent nodes are confirmed, this partition continues even without quorum. If they could form a quorum
-    /// of their own after a start, and the cluster has fence devices, that needs --stay-off.
+    /// Once all absent nodes are confirmed, this partition continues even without quorum. Start them only where they can
+    /// reach it, unless the cluster has fence devices or `wait_for_all`.
     ConfirmOff {
-        /// Promise to start them only where they can reach this node. Otherwise they may write beside it before they fence it
-        #[arg(long)]
-        stay_off: bool,
         /// The name or `nodeid` of each node
         #[arg(required = true, value_name = "NODE")]
         nodes: Vec<String>,
@@ -103,7 +101,7 @@ fn exit_status(name: &str, result: Result<(), impl Display>) -> ExitCode {
 }
 
 /// Confirms nothing unless all of `nodes` are configured.
-fn confirm_off(nodes: &[String], stay_off: bool) -> Result<(), CallError> {
+fn confirm_off(nodes: &[String]) -> Result<(), CallError> {
     let Reply::Status(status) = call_daemon(&Request::Status)? else {
         return Err(CallError::UnexpectedReply);
     };
@@ -114,8 +112,7 @@ fn confirm_off(nodes: &[String], stay_off: bool) -> Result<(), CallError> {
         status.find(node).map(|found| found.id).ok_or_else(unknown)
     };
     let ids: Vec<u32> = nodes.iter().map(id).collect::<Result<_, _>>()?;
-    let mut requests = ids.into_iter().map(Request::Fenced).chain(stay_off.then_some(Request::StayOff));
-    requests.try_for_each(|request| call_daemon(&request).map(drop))
+    ids.into_iter().try_for_each(|id| call_daemon(&Request::Fenced(id)).map(drop))
 }
 
 /// Runs `lockstep cluster` with the arguments that follow the command name.
@@ -127,12 +124,13 @@ pub fn cluster(args: Vec<OsString>) -> ExitCode {
         Ok(CommandLine { command: Command::FencePeer }) => {
             fence_peer::run().unwrap_or_else(|why| exit_status("cluster", Err(why)))
         }
-        Ok(CommandLine { command: Command::ConfirmOff { nodes, stay_off } }) => {
-            exit_status("cluster", confirm_off(&nodes, stay_off))
+        Ok(CommandLine { command: Command::ConfirmOff { nodes } }) => {
+            exit_status("cluster", confirm_off(&nodes))
         }
         Ok(CommandLine { command: Command::MakeWitness { device, force } }) => {
-            let made = daemon::load_settings(Path::new("/"))
-                .and_then(|(settings, _)| Ok(WitnessDisk::format(&device, settings.digest(), force)?));
+            let made = Configured::read(Path::new("/"))
+                .map_err(daemon::DaemonError::from)
+                .and_then(|files| Ok(WitnessDisk::format(&device, files.settings.digest(), force)?));
             exit_status("cluster", made)
         }
         Ok(CommandLine { command: Command::Keygen { file } }) => {

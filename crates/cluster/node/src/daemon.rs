@@ -1,44 +1,44 @@
 //! Start-up, threads and shutdown of the cluster daemon and the witness daemon.
 
 use std::io;
-use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
-use cluster_conf::{DLM_CONF, DlmConfError, DlmSettings, Settings, Witness, WitnessLocation};
+use cluster_conf::{DLM_CONF, DlmConfError, DlmSettings, Witness, WitnessLocation};
 use cluster_format::ViewHistory;
-use conf::{FileSystem, Sources};
+use conf::FileSystem;
 use control::{ControlError, Server, readiness};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
 use crate::channel::Channels;
+use crate::configured::{ConfigurationError, Configured};
 use crate::dlm::{ClusterInfoError, DlmService};
-use crate::key::{self, KeyError};
 use crate::links::StartError;
+use crate::listeners::{ListenError, Listeners};
 use crate::node::Node;
 use crate::resources::{Coordinator, ResourceService, ServiceError, with_lock_manager_flag};
+use crate::token_store::{TokenStore, TokenStoreError};
 use crate::view_store::{ViewStore, ViewStoreError};
 use crate::watchdog::{self, WatchdogError};
-use crate::wire::Codec;
 use crate::witness_disk::{self, WitnessDisk, WitnessDiskError};
 use crate::{drbd_lease, real_time, roles};
 
 /// Why a daemon cannot start, or has to exit.
 #[derive(Debug, thiserror::Error)]
 pub enum DaemonError {
-    #[error("{0}")]
-    Configuration(String),
+    #[error(transparent)]
+    Configuration(#[from] ConfigurationError),
     #[error(
         "corosync.conf defines no network witness: add `quorum {{ device {{ votes: 1 net {{ host: … }} }} }}`"
     )]
     NoWitness,
     #[error("port {port}: {source}")]
     WitnessSocket { port: u16, source: io::Error },
-    #[error("{address} (TCP): {source}")]
-    Listen { address: SocketAddr, source: io::Error },
+    #[error(transparent)]
+    Listen(#[from] ListenError),
     #[error("{}: {source}", directory.display())]
     SocketDirectory { directory: PathBuf, source: io::Error },
     #[error("{0}")]
@@ -48,7 +48,7 @@ pub enum DaemonError {
     #[error(transparent)]
     ClusterInfo(#[from] ClusterInfoError),
     #[error(transparent)]
-    Key(#[from] KeyError),
+    TokenStore(#[from] TokenStoreError),
     #[error(transparent)]
     ViewStore(#[from] ViewStoreError),
     #[error(transparent)]
@@ -69,14 +69,16 @@ pub enum DaemonError {
 pub fn run_witness(root: &Path) -> Result<(), DaemonError> {
     capabilities::restrict(capabilities::Daemon::Witness);
     start_log("lockstep-witness");
-    let (settings, codec) = load_settings(root)?;
+    let files = Configured::read(root)?;
+    let (codec, settings) = (files.codec(), files.settings);
     if !matches!(settings.witness, Some(Witness { location: WitnessLocation::Machine(_), .. })) {
         return Err(DaemonError::NoWitness);
     }
     let shutdown = shutdown_flag()?;
     let view_store = ViewStore::new(root, "witness");
     let write_history = ViewHistory(view_store.read()?);
-    crate::witness::run(&settings, &codec, &view_store, write_history, &shutdown)
+    let earlier_token = TokenStore::open(root, "witness", settings.token)?.earlier();
+    crate::witness::run(&settings, &codec, &view_store, write_history, earlier_token, &shutdown)
         .map_err(|source| DaemonError::WitnessSocket { port: settings.port, source })
 }
 
@@ -84,7 +86,8 @@ pub fn run_witness(root: &Path) -> Result<(), DaemonError> {
 pub fn run_node(has_corosync: bool, has_dlm_controld: bool) -> Result<(), DaemonError> {
     capabilities::restrict(capabilities::Daemon::Cluster);
     start_log("lockstep-cluster");
-    let (settings, codec) = load_settings(Path::new("/"))?;
+    let files = Configured::read(Path::new("/"))?;
+    let (codec, settings) = (files.codec(), files.settings);
     // As under `ocf:pacemaker:controld`, startup fencing is the cluster manager's job. The lock manager's own would
     // wait for every member that does not run it, such as one in standby.
     let overrides: [(&str, &str); 1] = [("enable_startup_fencing", "0")];
@@ -93,21 +96,20 @@ pub fn run_node(has_corosync: bool, has_dlm_controld: bool) -> Result<(), Daemon
         .transpose()?;
     let (codec, is_real_time) = (Arc::new(codec), settings.is_real_time);
     real_time::lock_memory();
-    let disk = match &settings.witness {
-        Some(Witness { location: WitnessLocation::Disk(device), .. }) if !has_corosync => {
-            Some(WitnessDisk::open(device, settings.digest())?)
-        }
-        _ => None,
-    };
+    if let Some(device) = witness_disk::device(&settings).filter(|_| !has_corosync) {
+        WitnessDisk::check(device)?;
+    }
+    let tokens = TokenStore::open(Path::new("/"), "node", settings.token)?;
     let view_store = ViewStore::new(Path::new("/"), "node");
     let [last_write_view] = view_store.read()?;
     let channels: Arc<Channels> = Arc::new(Channels::new(Arc::clone(&codec), tls::NodeTls::system()));
-    let (node, losses) = Node::start(settings, codec, Arc::clone(&channels), has_corosync, last_write_view)?;
+    let (node, losses) =
+        Node::start(settings, codec, Arc::clone(&channels), has_corosync, last_write_view, tokens)?;
     let node = Arc::new(node);
-    if let Some(disk) = disk {
+    if !has_corosync {
         // Not joined at shutdown, because a hung disk would block it.
         let node = Arc::clone(&node);
-        std::thread::spawn(move || witness_disk::poll(&disk, &node));
+        std::thread::spawn(move || witness_disk::poll(&node));
     }
     let dlm = {
         let writer = Arc::clone(&node);
@@ -120,10 +122,8 @@ pub fn run_node(has_corosync: bool, has_dlm_controld: bool) -> Result<(), Daemon
     };
     let resources = ResourceService::new(Arc::clone(&node), Arc::clone(&channels), Arc::clone(&dlm))?;
     let coordinator = Coordinator::new(Arc::clone(&node), Arc::clone(&channels));
-    let listen =
-        |address| crate::admission::listen(address).map_err(|source| DaemonError::Listen { address, source });
-    let watchdog = node.watchdog().map(watchdog::open).transpose()?;
-    let listeners = node.addresses().map(listen).collect::<Result<Vec<_>, _>>()?;
+    let watchdog = node.settings().watchdog.as_deref().map(watchdog::open).transpose()?;
+    let listeners = Listeners::open(&node)?;
     let sockets =
         [cluster_conf::socket(), cluster_conf::resources_socket(), cluster_conf::dlm_admin_socket()];
     let [membership_server, resources_server, dlm_server] =
@@ -150,9 +150,7 @@ pub fn run_node(has_corosync: bool, has_dlm_controld: bool) -> Result<(), Daemon
         scope.spawn(move || node.fence_lost(losses, shutdown));
         scope.spawn(move || node.persist_views(view_store, shutdown));
         scope.spawn(|| node.watch_connections(&channels, shutdown));
-        for listener in &listeners {
-            scope.spawn(|| resources.listen(listener, shutdown));
-        }
+        scope.spawn(move || listeners.serve(node, resources, dlm, shutdown));
         scope.spawn(|| channels.follow_mode(shutdown));
         scope.spawn(|| resources.guard(shutdown));
         scope.spawn(|| resources.keep_time(shutdown));
@@ -189,8 +187,6 @@ pub fn run_node(has_corosync: bool, has_dlm_controld: bool) -> Result<(), Daemon
         [&membership_server, &resources_server, &dlm_server]
             .into_iter()
             .for_each(|server| server.stopper().stop());
-        // Wake the listener threads, which check the shutdown flag only after an accept.
-        node.addresses().for_each(|address| drop(TcpStream::connect(address)));
         let served =
             [serving, managing, locked].map(|thread| thread.join().expect("request handlers do not panic"));
         ran.and(served.into_iter().collect())
@@ -238,25 +234,6 @@ fn start_log(identifier: &'static str) {
     if let Err(error) = logging::Log::new(identifier).start() {
         eprintln!("{identifier}: {error}");
     }
-}
-
-/// Reads the configuration and the cluster key, with their paths relative to `root`, and builds the codec for
-/// cluster traffic.
-pub fn load_settings(root: &Path) -> Result<(Settings, Codec), DaemonError> {
-    let mut sources = Sources::new();
-    let settings = Settings::read(&mut sources, &FileSystem, root)
-        .map_err(|why| DaemonError::Configuration(why.render(&sources, false)))?;
-    settings.warnings.iter().for_each(|warning| eprint!("{}", warning.render(&sources, false)));
-    let key = if settings.is_secured {
-        Some(key::read(&root.join(settings.key_file.strip_prefix("/").unwrap_or(&settings.key_file)))?)
-    } else {
-        tracing::warn!(
-            "`secauth: off`: any host that can reach this one can pose as a cluster node; run `lockstep cluster keygen` and set `secauth: on`"
-        );
-        None
-    };
-    let codec = Codec::new(settings.digest(), key);
-    Ok((settings, codec))
 }
 
 /// Returns a flag that SIGTERM and SIGINT set.

@@ -35,6 +35,7 @@ use crate::peer_tls::PeerTls;
 use controld::GroupState;
 pub use controld::{ClusterInfo, ClusterInfoError};
 use protocol::ProtocolError;
+use reachability::Reachability;
 use send_queue::SendQueue;
 
 /// The interval for repeating recovery requests, retrying connections and renewing the clients' write leases.
@@ -79,6 +80,7 @@ struct State {
     groups: Option<GroupState>,
     /// The latest run on Corosync has ended by discarding all locks.
     was_abandoned: bool,
+    reachability: Reachability,
     /// The addresses of every node, including this one.
     addresses: BTreeMap<NodeId, Vec<IpAddr>>,
     /// The lock manager's listening sockets, or `None` while it is stopped.
@@ -159,6 +161,7 @@ impl DlmService {
             manager: if settings.is_some() { Manager::with_kernel_peers(me) } else { Manager::new(me) },
             groups: None,
             was_abandoned: false,
+            reachability: Reachability::new(Duration::ZERO, Duration::ZERO),
             addresses,
             run: None,
             runs: 0,
@@ -272,6 +275,12 @@ impl DlmService {
                 Output::Packet(to, packet) => packets.entry(to).or_default().extend(packet.encode()),
                 Output::Disconnect(client) => {
                     let _ = state.clients.get(&client).map(SendQueue::shutdown);
+                }
+                Output::Event(to, ClientEvent::Refused(why))
+                    if state.pinned.values().any(|pin| *pin == to) =>
+                {
+                    state.pinned.retain(|_, pin| *pin != to);
+                    state.log_event(format!("`dlm_tool join` was refused: {why}"));
                 }
                 Output::Event(to, event) => {
                     let event =
@@ -424,10 +433,7 @@ impl State {
     fn end_run(&mut self) -> Option<JoinHandle<()>> {
         let run: Running = self.run.take()?;
         run.clients.stop();
-        // Shutting down a listener wakes the thread that is blocked in accept.
-        run.listeners.iter().for_each(|listener| {
-            let _ = rustix::net::shutdown(listener, rustix::net::Shutdown::Both);
-        });
+        run.listeners.iter().for_each(|listener| crate::admission::stop(listener));
         self.connections.values().for_each(|(_, queue)| queue.shutdown());
         self.clients.values().for_each(SendQueue::shutdown);
         let _ = std::fs::remove_file(cluster_conf::dlm_client_socket());

@@ -193,7 +193,7 @@ fn is_out<'a>(
     let peer = exact.or(similar.first().copied().filter(|_| similar.len() == 1));
     let peer =
         peer.ok_or_else(|| FencePeerError::UnknownPeer(name.or(address).unwrap_or_default().to_owned()))?;
-    Ok((peer, !peer.is_member && status.write_lease_ms.is_some()))
+    Ok((peer, !peer.is_member && status.write_lease_ms.is_some() && !status.awaits_startup_fencing))
 }
 
 #[cfg(test)]

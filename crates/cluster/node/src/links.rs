@@ -1,18 +1,22 @@
 //! The heartbeat links (Corosync's rings): a UDP socket on each of this node's configured addresses.
 
+mod table;
+
+use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{IpAddr, SocketAddr, UdpSocket};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::Duration;
 
-use cluster_conf::{LINKS_MAX, Settings, Witness, WitnessLocation};
-use cluster_format::{Heartbeat, WITNESS};
+use cluster_conf::{LINKS_MAX, Settings};
+use cluster_format::{Heartbeat, NodeId};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use units::Instant;
 
 use crate::clock::now;
-use crate::wire::{Codec, DecodeError, HeartbeatReceiver};
+use crate::wire::{Codec, DecodeError, HeartbeatReceiver, reader_of_terms};
+pub use table::LinkTable;
 
 /// The size of the receive buffer, which is larger than any heartbeat.
 pub const DATAGRAM_BYTES_MAX: usize = 16 << 10;
@@ -47,12 +51,9 @@ pub fn resolve(name: &str, settings: &Settings) -> Result<SocketAddr, StartError
     found.map_err(|source| StartError::Resolve { name: name.to_owned(), source })
 }
 
-/// This node's heartbeat sockets, and the addresses of all other nodes.
+/// This node's heartbeat sockets, and what has arrived on them.
 pub struct Links {
-    /// This node's address and socket for each link number.
-    own: BTreeMap<usize, (SocketAddr, UdpSocket)>,
-    /// The addresses of the other nodes and the witness, one for each link.
-    others: BTreeMap<u32, Vec<SocketAddr>>,
+    table: RwLock<Arc<LinkTable>>,
     codec: Arc<Codec>,
     receive_state: Mutex<ReceiveState>,
 }
@@ -63,25 +64,8 @@ struct ReceiveState {
     last_received: BTreeMap<IpAddr, Instant>,
     /// When the latest datagram with another key or configuration arrived from each node's address.
     last_rejected: BTreeMap<IpAddr, Instant>,
-}
-
-/// Binds a socket to each of a node's addresses that is local. Without `binds_port`, an ephemeral port is
-/// used, only to test which addresses are local.
-fn open(
-    addresses: &[SocketAddr],
-    binds_port: bool,
-) -> Result<BTreeMap<usize, (SocketAddr, UdpSocket)>, StartError> {
-    let mut links = BTreeMap::new();
-    for (link, &address) in addresses.iter().enumerate() {
-        let bound = UdpSocket::bind((address.ip(), if binds_port { address.port() } else { 0 }));
-        // A datagram can be dropped for a bad checksum after poll has reported it, so never block.
-        match bound.and_then(|socket| socket.set_nonblocking(true).map(|()| socket)) {
-            Ok(socket) => drop(links.insert(link, (address, socket))),
-            Err(why) if why.kind() == io::ErrorKind::AddrNotAvailable => {}
-            Err(source) => return Err(StartError::Bind { address, source }),
-        }
-    }
-    Ok(links)
+    /// When each node last showed that it reads terms. After a token it may have gone back to an earlier release.
+    readers_of_terms: BTreeMap<NodeId, Instant>,
 }
 
 impl Links {
@@ -95,36 +79,36 @@ impl Links {
         codec: Arc<Codec>,
         sends_heartbeats: bool,
     ) -> Result<(u32, Self), StartError> {
-        let (mut others, mut own) = (BTreeMap::new(), None);
-        for node in &settings.nodes {
-            let named = node.addresses.iter().map(|name| resolve(name, settings));
-            let addresses = named.collect::<Result<Vec<_>, _>>()?;
-            let links = open(&addresses, sends_heartbeats)?;
-            if own.is_some() || links.is_empty() {
-                others.insert(node.id, addresses);
-                continue;
-            }
-            for (link, address) in addresses.iter().enumerate().filter(|(link, _)| !links.contains_key(link))
-            {
-                tracing::warn!(%address, "link {link} is not used: its address is not local; check corosync.conf and the network interfaces");
-            }
-            own = Some((node.id, links));
-        }
-        let witness = settings.witness.as_ref().filter(|_| sends_heartbeats);
-        if let Some(Witness { location: WitnessLocation::Machine(host), .. }) = witness {
-            others.insert(WITNESS, vec![resolve(host, settings)?]);
-        }
-        let (id, own) = own.ok_or_else(|| {
-            let names: Vec<_> = settings.nodes.iter().flat_map(|node| &node.addresses).cloned().collect();
-            StartError::NotANode(names.join(", "))
-        })?;
-        let receiver = HeartbeatReceiver::new(others.values().flatten().copied());
+        let table = LinkTable::open(settings, sends_heartbeats)?;
         let receive_state = Mutex::new(ReceiveState {
-            receiver,
+            receiver: HeartbeatReceiver::new(table.peer_addresses()),
             last_received: BTreeMap::new(),
             last_rejected: BTreeMap::new(),
+            readers_of_terms: BTreeMap::new(),
         });
-        Ok((id, Self { own, others, codec, receive_state }))
+        Ok((table.id(), Self { table: RwLock::new(Arc::new(table)), codec, receive_state }))
+    }
+
+    /// Opens the links that other settings add, without using them yet.
+    ///
+    /// # Errors
+    /// If a name cannot be resolved, or a new address of this node cannot be bound.
+    pub fn plan(&self, settings: &Settings) -> Result<LinkTable, StartError> {
+        self.table().changed(settings)
+    }
+
+    pub fn replace(&self, table: LinkTable) {
+        self.receive_state().receiver = HeartbeatReceiver::new(table.peer_addresses());
+        *self.table.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(table);
+    }
+
+    fn table(&self) -> Arc<LinkTable> {
+        Arc::clone(&self.table.read().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    pub fn reads_terms(&self, node: NodeId) -> bool {
+        let token = self.table().token();
+        self.receive_state().readers_of_terms.get(&node).is_some_and(|at| now().since(*at) < token)
     }
 
     fn receive_state(&self) -> MutexGuard<'_, ReceiveState> {
@@ -133,12 +117,15 @@ impl Links {
 
     /// Sends a heartbeat to every other node and the witness, on every link.
     pub fn send(&self, heartbeat: &Heartbeat) {
-        let datagram = self.codec.encode_heartbeat(heartbeat);
-        for (link, (_, socket)) in &self.own {
-            for addresses in self.others.values() {
+        let (table, datagrams) = (self.table(), [OnceCell::new(), OnceCell::new()]);
+        for (node, addresses) in table.peers() {
+            let with_terms = self.reads_terms(node);
+            let datagram = datagrams[usize::from(with_terms)]
+                .get_or_init(|| self.codec.encode_heartbeat(heartbeat, with_terms));
+            for (link, socket) in table.sockets() {
                 // A peer with fewer links gets the extra copies on its first address. A failed send counts as
                 // packet loss.
-                let _ = socket.send_to(&datagram, addresses.get(*link).unwrap_or(&addresses[0]));
+                let _ = socket.send_to(datagram, addresses.get(link).unwrap_or(&addresses[0]));
             }
         }
     }
@@ -149,7 +136,8 @@ impl Links {
     /// # Errors
     /// If a socket fails permanently.
     pub fn receive(&self, timeout: Duration) -> io::Result<Option<Heartbeat>> {
-        let sockets = || self.own.values().map(|(_, socket)| socket);
+        let table = self.table();
+        let sockets = || table.sockets().map(|(_, socket)| socket);
         let mut ready: Vec<_> = sockets().map(|socket| PollFd::new(socket, PollFlags::IN)).collect();
         let timeout = Timespec { tv_sec: timeout.as_secs() as i64, tv_nsec: timeout.subsec_nanos().into() };
         match poll(&mut ready, Some(&timeout)) {
@@ -161,13 +149,19 @@ impl Links {
             match socket.recv_from(&mut datagram) {
                 Ok((len, from)) => {
                     let mut state = self.receive_state();
-                    let heartbeat = state.receiver.decode(&self.codec, &datagram[..len], from);
-                    if heartbeat.is_some() {
-                        state.last_received.insert(from.ip(), now());
-                        return Ok(heartbeat);
+                    let decoded = state.receiver.decode(&self.codec, &datagram[..len], from);
+                    let reader = reader_of_terms(&decoded).filter(|node| table.has_peer(*node));
+                    state.readers_of_terms.extend(reader.map(|node| (node, now())));
+                    if table.peer_addresses().any(|address| address.ip() == from.ip()) {
+                        match decoded {
+                            Ok(_) | Err(DecodeError::NoTerms(_)) => {
+                                state.last_received.insert(from.ip(), now())
+                            }
+                            Err(_) => state.last_rejected.insert(from.ip(), now()),
+                        };
                     }
-                    if state.receiver.refusal(from.ip()).is_some() {
-                        state.last_rejected.insert(from.ip(), now());
+                    if let Ok(heartbeat) = decoded {
+                        return Ok(Some(heartbeat));
                     }
                 }
                 Err(why) if is_transient(&why) => {}
@@ -180,23 +174,27 @@ impl Links {
     /// For each network link of `node`, whether a heartbeat arrived on it during the last `within`. For the
     /// local node, whether the link's socket is open.
     pub fn link_states(&self, node: u32, within: Duration) -> Vec<bool> {
-        let state = self.receive_state();
+        let (table, state) = (self.table(), self.receive_state());
         let is_up = |address: &SocketAddr| {
             state.last_received.get(&address.ip()).is_some_and(|at| now().since(*at) < within)
         };
-        match self.others.get(&node) {
-            Some(addresses) => addresses.iter().map(is_up).collect(),
-            None => (0..LINKS_MAX).map(|link| self.own.contains_key(&link)).collect(),
+        if node == table.id() {
+            (0..LINKS_MAX).map(|link| table.sockets().any(|(open, _)| open == link)).collect()
+        } else {
+            table.addresses_of(node).iter().map(is_up).collect()
         }
     }
 
     /// Why the heartbeats that `node` has sent during the last `within` were rejected.
     pub fn rejection(&self, node: u32, within: Duration) -> Option<DecodeError> {
-        let state = self.receive_state();
+        let (addresses, state) = (self.addresses_of(node), self.receive_state());
         let is_recent =
             |address: &IpAddr| state.last_rejected.get(address).is_some_and(|at| now().since(*at) < within);
-        let addresses = self.others.get(&node)?.iter().map(SocketAddr::ip);
-        addresses.filter(is_recent).find_map(|address| state.receiver.refusal(address))
+        addresses
+            .iter()
+            .map(SocketAddr::ip)
+            .filter(is_recent)
+            .find_map(|address| state.receiver.refusal(address))
     }
 
     /// Whether another node has sent heartbeats during the last `within`, even unacceptable ones.
@@ -204,20 +202,18 @@ impl Links {
         self.link_states(node, within).contains(&true) || self.rejection(node, within).is_some()
     }
 
-    /// The addresses on which this node's links are bound.
-    pub fn own(&self) -> impl Iterator<Item = SocketAddr> {
-        self.own.values().map(|(address, _)| *address)
-    }
-
     /// The addresses of `node`, one for each link.
     pub fn addresses_of(&self, node: u32) -> Vec<SocketAddr> {
-        self.others.get(&node).cloned().unwrap_or_else(|| self.own().collect())
+        self.table().addresses_of(node)
     }
 
     /// Whether `address` belongs to a configured node (including this one) or the witness.
     pub fn is_node_address(&self, address: IpAddr) -> bool {
-        let others = self.others.values().flatten().copied();
-        others.chain(self.own()).any(|node| node.ip() == address.to_canonical())
+        let table = self.table();
+        table
+            .peer_addresses()
+            .chain(table.addresses_of(table.id()))
+            .any(|node| node.ip() == address.to_canonical())
     }
 }
 

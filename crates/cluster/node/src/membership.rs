@@ -1,7 +1,9 @@
 //! One interface over the two sources of membership: Lockstep's own heartbeats, or a local Corosync.
 
-use cluster_engine::{Action, Event, Membership, View, WITNESS, WriteLease, corosync};
-use cluster_format::{Member, NodeId, ViewId};
+use std::time::Duration;
+
+use cluster_engine::{Action, Config, Event, Membership, View, WITNESS, WriteLease, corosync};
+use cluster_format::{Member, NodeId, QuorumRule, ViewId};
 use units::Instant;
 
 /// The state machine that decides this node's view and write lease.
@@ -124,6 +126,37 @@ impl MembershipBackend {
     pub fn set_weight(&mut self, weight: u32) {
         if let Self::Builtin(builtin) = self {
             builtin.set_weight(weight);
+        }
+    }
+
+    pub fn reconfigure(&mut self, now: Instant, config: Config, out: &mut Vec<Action>) {
+        match self {
+            Self::Builtin(builtin) => builtin.handle(now, Event::Reconfigure(config), out),
+            Self::Corosync(theirs) => theirs.reconfigure(config),
+        }
+    }
+
+    /// The token timeout and the heartbeat interval that suit all members.
+    pub fn pace(&self) -> (Duration, Duration) {
+        match self {
+            Self::Builtin(builtin) => (builtin.longest_token(), builtin.heartbeat_interval()),
+            Self::Corosync(theirs) => (theirs.config().token, theirs.config().heartbeat_interval),
+        }
+    }
+
+    /// The rule by which this node counts votes now.
+    pub fn rule(&self) -> &QuorumRule {
+        match self {
+            Self::Builtin(builtin) => builtin.rule(),
+            Self::Corosync(theirs) => &theirs.config().rule,
+        }
+    }
+
+    /// This node and its incarnation.
+    pub fn me(&self) -> Member {
+        match self {
+            Self::Builtin(builtin) => builtin.me(),
+            Self::Corosync(theirs) => theirs.me(),
         }
     }
 

@@ -6,6 +6,8 @@ mod admin;
 mod corosync;
 mod exclusion;
 mod fencing;
+mod pace;
+mod reload;
 mod report;
 mod unblocking;
 mod views;
@@ -13,17 +15,16 @@ mod views;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::path::Path;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::Duration;
 
 use cluster_api::membership::NodeTimes;
 use cluster_cib::Finding;
 use cluster_conf::Settings;
-use cluster_engine::{Action, DiskLease, Event, Membership, View, WriteLease, corosync as engine};
+use cluster_engine::{Action, Event, Membership, View, WriteLease, corosync as engine};
 use cluster_format::{Heartbeat, Member, ViewId};
 use cluster_model::ClusterOptions;
 use units::Instant;
@@ -32,10 +33,13 @@ use crate::channel::Channels;
 use crate::clock::now;
 use crate::links::{Links, StartError};
 use crate::membership::{MembershipBackend, is_lease_valid};
+use crate::token_store::TokenStore;
 use crate::wire::Codec;
 use absences::Absences;
 use exclusion::Exclusions;
 use fencing::{Fencer, FencingState};
+use pace::Pace;
+use reload::Reloader;
 use unblocking::Unblocking;
 
 pub use absences::{AbsenceState, AbsenceStates};
@@ -55,8 +59,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// or wait for it to change. With built-in membership, a write lease becomes visible to them only after its
 /// view is durable.
 pub struct Node {
-    settings: Settings,
+    settings: RwLock<Arc<Settings>>,
     id: u32,
+    own_name: String,
+    pace: Pace,
+    reloader: Reloader,
     links: Links,
     state: Mutex<State>,
     /// Signalled when the membership view, the view of the write lease, or the state of a node outside the
@@ -131,6 +138,8 @@ struct State {
     installed_at: Instant,
     /// Why the latest view with a write lease is not on this node's disk.
     unsaved_view: Option<String>,
+    /// Why the witness disk cannot be used.
+    witness_problem: Option<String>,
 }
 
 impl Node {
@@ -148,20 +157,19 @@ impl Node {
         channels: Arc<Channels>,
         has_corosync: bool,
         last_write_view: ViewId,
+        tokens: Arc<TokenStore>,
     ) -> Result<(Self, Receiver<Member>), StartError> {
-        let (id, links) = Links::open(&settings, codec, !has_corosync)?;
+        let (id, links) = Links::open(&settings, Arc::clone(&codec), !has_corosync)?;
         let backend = if has_corosync {
             let me = Member { node: id, incarnation: std::process::id().into() };
             MembershipBackend::Corosync(engine::Membership::new(settings.config(), me))
         } else {
-            MembershipBackend::Builtin(Box::new(Membership::new(
-                settings.config(),
-                id,
-                new_incarnation(),
-                now(),
-                last_write_view,
-            )))
+            let mut own = Membership::new(settings.config(), id, new_incarnation(), now(), last_write_view);
+            own.honour_earlier_token(now(), tokens.earlier());
+            MembershipBackend::Builtin(Box::new(own))
         };
+        let pace = Pace::default();
+        pace.set(backend.pace());
         let (lost, losses) = channel();
         let state = State {
             backend,
@@ -181,13 +189,20 @@ impl Node {
             fencing: FencingState::default(),
             findings: Vec::new(),
             unblocking: Unblocking::default(),
-            exclusions: Exclusions::new(id, &settings.config()),
+            exclusions: Exclusions::new(id, &settings.config().rule),
             installed_at: now(),
             unsaved_view: None,
+            witness_problem: None,
         };
         let (state, changed) = (Mutex::new(state), Condvar::new());
         let (is_silent, fencer) = (AtomicBool::new(false), Fencer::new(channels));
-        Ok((Self { settings, id, links, state, changed, is_silent, fencer }, losses))
+        let own_name =
+            settings.nodes.iter().find(|node| node.id == id).expect("this node is configured").name.clone();
+        let (settings, reloader) = (RwLock::new(Arc::new(settings)), Reloader::new(codec, tokens));
+        Ok((
+            Self { settings, id, own_name, pace, reloader, links, state, changed, is_silent, fencer },
+            losses,
+        ))
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -219,7 +234,7 @@ impl Node {
                 }
             };
             let heartbeat = self.links.receive(wait.max(Duration::from_millis(1)))?;
-            let heartbeat = heartbeat.filter(|it| !self.state().exclusions.contains(it.from.node));
+            let heartbeat = heartbeat.and_then(|it| self.screen(it));
             self.handle(heartbeat.map_or(Event::Timeout, Event::Heartbeat));
         }
         for _ in 0..if self.is_silent() { 0 } else { LEAVE_HEARTBEATS } {
@@ -267,6 +282,7 @@ impl Node {
         };
         let summary_before = summary(&state);
         step(&mut state.backend, now(), &mut actions);
+        self.pace.set(state.backend.pace());
         for action in actions {
             match action {
                 Action::Send(heartbeat) if matches!(state.backend, MembershipBackend::Builtin(_)) => {
@@ -284,6 +300,7 @@ impl Node {
                     );
                     state.fencing.install_view(&members);
                     (state.unblocking, state.installed_at) = (Unblocking::default(), now());
+                    state.exclusions.install_view();
                     state.absences.install(&before, &view.members);
                     state.awaited.retain(|node| view.members.iter().all(|member| member.node != *node));
                     if was_evicted {
@@ -371,7 +388,7 @@ impl Node {
         let State { backend, absences, write_lease, .. } = state;
         backend.waits_for_fencing()
             && backend.may_fence()
-            && (self.settings.two_node || backend.builtin().is_none())
+            && (self.settings().two_node || backend.builtin().is_none())
             && !is_lease_valid(backend.view(), now(), write_lease)
             && absences.states().values().any(|absence| *absence < AbsenceState::Left)
     }
@@ -409,15 +426,20 @@ impl Node {
 
     /// The time between heartbeats while nothing changes.
     pub fn heartbeat_interval(&self) -> Duration {
-        self.settings.config().heartbeat_interval
+        self.pace.heartbeat_interval()
     }
 
-    /// Creates this node's state machine for a witness disk, or `None` if Corosync counts the votes.
-    pub fn disk_lease(&self) -> Option<DiskLease> {
-        match &self.state().backend {
-            MembershipBackend::Builtin(own) => Some(DiskLease::new(self.settings.config(), own.me())),
-            MembershipBackend::Corosync(_) => None,
-        }
+    /// This node and its incarnation.
+    pub fn me(&self) -> Member {
+        self.state().backend.me()
+    }
+
+    pub fn witness_problem(&self) -> Option<String> {
+        self.state().witness_problem.clone()
+    }
+
+    pub fn set_witness_problem(&self, problem: Option<String>) {
+        self.state().witness_problem = problem;
     }
 
     /// Returns the current membership view, and the weight of this node, which the quorum witness uses to
@@ -433,9 +455,9 @@ impl Node {
         self.handle(Event::Heartbeat(vote));
     }
 
-    /// The path of the configured `watchdog_device`, if any.
-    pub fn watchdog(&self) -> Option<&Path> {
-        self.settings.watchdog.as_deref()
+    /// The settings in use. A reload replaces them.
+    pub fn settings(&self) -> Arc<Settings> {
+        Arc::clone(&self.settings.read().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Makes the daemon exit without announcing it. The other nodes must then wait for its lease to expire,
@@ -457,30 +479,29 @@ impl Node {
     /// The IP addresses of every configured node, including this one.
     pub fn all_addresses(&self) -> BTreeMap<u32, Vec<IpAddr>> {
         let addresses = |id| self.links.addresses_of(id).iter().map(SocketAddr::ip).collect();
-        self.settings.nodes.iter().map(|node| (node.id, addresses(node.id))).collect()
+        self.settings().nodes.iter().map(|node| (node.id, addresses(node.id))).collect()
     }
 
     /// The name of the node with this address, or else the address.
     pub fn name_at(&self, address: IpAddr) -> String {
         let has_it =
-            |(id, _): &(u32, &str)| self.links.addresses_of(*id).iter().any(|own| own.ip() == address);
-        self.names().find(has_it).map_or_else(|| address.to_string(), |(_, name)| name.to_owned())
+            |(id, _): &(u32, String)| self.links.addresses_of(*id).iter().any(|own| own.ip() == address);
+        self.names().find(has_it).map_or_else(|| address.to_string(), |(_, name)| name)
     }
 
     /// This node's name in the cluster configuration.
     pub fn own_name(&self) -> &str {
-        let own = self.settings.nodes.iter().find(|node| node.id == self.id);
-        &own.expect("this node is configured").name
+        &self.own_name
     }
 
     /// The id and name of every configured node.
-    pub fn names(&self) -> impl Iterator<Item = (u32, &str)> {
-        self.settings.nodes.iter().map(|node| (node.id, node.name.as_str()))
+    pub fn names(&self) -> impl Iterator<Item = (u32, String)> + use<> {
+        Vec::from_iter(self.settings().nodes.iter().map(|node| (node.id, node.name.clone()))).into_iter()
     }
 
     /// The local addresses of this node's links.
-    pub fn addresses(&self) -> impl Iterator<Item = SocketAddr> {
-        self.links.own()
+    pub fn addresses(&self) -> Vec<SocketAddr> {
+        self.links.addresses_of(self.id)
     }
 
     /// Whether `address` belongs to a configured node (including this one) or the witness.
@@ -488,13 +509,14 @@ impl Node {
         self.links.is_node_address(address)
     }
 
-    /// The token timeout: a node that is silent for this long is lost.
+    /// The token timeout: a node that is silent for this long is lost. While the members differ in it, the longest.
     pub fn token(&self) -> Duration {
-        self.settings.token
+        self.pace.token()
     }
 
     fn name(&self, member: Member) -> String {
-        let node = self.settings.nodes.iter().find(|node| node.id == member.node);
+        let settings = self.settings();
+        let node = settings.nodes.iter().find(|node| node.id == member.node);
         node.map_or_else(|| member.node.to_string(), |node| node.name.clone())
     }
 }

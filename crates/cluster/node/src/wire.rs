@@ -1,12 +1,17 @@
 //! The outer encoding of cluster traffic: a plaintext header, then a heartbeat or message, which is encrypted
 //! and authenticated if there is a key.
+//!
+//! Releases up to 0.2.0 understand only heartbeats without terms, under the digest of all their settings. Later ones
+//! start with those too, and add terms under the digest of the cluster's name once the peer has shown that it reads them.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use chacha20poly1305::aead::{Aead, KeyInit, Payload};
 use chacha20poly1305::{XChaCha20Poly1305, XNonce};
-use cluster_format::{Heartbeat, Malformed};
+use cluster_conf::Settings;
+use cluster_format::{Heartbeat, Malformed, NodeId};
 
 const MAGIC: [u8; 4] = *b"LSCH";
 const PLAIN: u8 = 0;
@@ -15,35 +20,65 @@ const DIGEST_BYTES: usize = 8;
 const HEADER_BYTES: usize = MAGIC.len() + 1 + DIGEST_BYTES;
 const NONCE_BYTES: usize = 24;
 
-/// Encodes and decodes the cluster's datagrams and channel messages, using its configuration digest and
-/// optional key.
-pub struct Codec {
-    /// The digest of the membership configuration. Traffic with another digest is rejected.
-    digest: [u8; DIGEST_BYTES],
-    cipher: Option<XChaCha20Poly1305>,
+/// The cipher key, or `None` for traffic in the clear.
+pub type Key = Option<[u8; 32]>;
+
+type Digest = [u8; DIGEST_BYTES];
+
+#[derive(Clone, Copy, Default)]
+pub struct Digests {
+    settings: Digest,
+    name: Digest,
+}
+
+impl Digests {
+    pub fn of(settings: &Settings) -> Self {
+        Self { settings: settings.digest(), name: settings.name_digest() }
+    }
+}
+
+/// Encodes and decodes the cluster's datagrams and channel messages.
+pub struct Codec(RwLock<Parameters>);
+
+struct Parameters {
+    digests: Digests,
+    key: Key,
+    /// The other keys that are accepted while the members change theirs.
+    tolerated: Vec<Key>,
 }
 
 /// Why a datagram or channel message was rejected.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum DecodeError {
-    /// The data is truncated or is not Lockstep cluster traffic.
     #[error("the data is not cluster traffic")]
     BadHeader,
-    /// The sender's configuration digest differs from this node's.
-    #[error("the sender has another cluster name, other nodes, votes or timeouts in its configuration")]
+    #[error(
+        "the sender runs release 0.2.0 or earlier, and has another cluster name, other nodes, votes or timeouts"
+    )]
     Configuration,
-    /// This node has a key, but the sender does not use one.
+    #[error("the sender has another cluster name")]
+    ClusterName(NodeId),
+    /// This is no fault: it sends them once it has heard this machine.
+    #[error("the sender has not sent its votes and timeouts yet")]
+    NoTerms(NodeId),
     #[error("the sender does not encrypt, but `secauth` is on here")]
     Unencrypted,
-    /// The sender uses a key, but this node has none.
     #[error("the sender encrypts, but `secauth` is off here")]
     Encrypted,
     /// Authentication failed: the key differs, or the data was altered in transit.
     #[error("the sender has another key")]
     Key,
-    /// The decrypted payload is not a valid heartbeat.
     #[error("{0}")]
     Heartbeat(#[from] Malformed),
+}
+
+/// The node that has sent a datagram, if it has thereby shown that it reads terms.
+pub fn reader_of_terms(decoded: &Result<Heartbeat, DecodeError>) -> Option<NodeId> {
+    match decoded {
+        Ok(heartbeat) => heartbeat.reads_terms.then_some(heartbeat.from.node),
+        Err(DecodeError::ClusterName(node) | DecodeError::NoTerms(node)) => Some(*node),
+        Err(_) => None,
+    }
 }
 
 /// Decodes received datagrams, and logs each kind of failure once for each configured sender.
@@ -65,125 +100,174 @@ impl HeartbeatReceiver {
         self.refused.get(&from).copied()
     }
 
-    /// Returns the heartbeat in a datagram, or `None` if the datagram is rejected.
-    pub fn decode(&mut self, codec: &Codec, datagram: &[u8], from: SocketAddr) -> Option<Heartbeat> {
+    /// # Errors
+    /// If the datagram is rejected.
+    pub fn decode(
+        &mut self,
+        codec: &Codec,
+        datagram: &[u8],
+        from: SocketAddr,
+    ) -> Result<Heartbeat, DecodeError> {
         // A dual-stack socket reports IPv4 senders as IPv4-mapped IPv6 addresses.
         let from = from.ip().to_canonical();
-        match codec.decode_heartbeat(datagram) {
-            Ok(heartbeat) => {
-                self.refused.remove(&from);
-                Some(heartbeat)
-            }
+        let decoded = codec.decode_heartbeat(datagram);
+        match decoded {
+            Ok(_) => drop(self.refused.remove(&from)),
+            Err(DecodeError::NoTerms(_)) => {}
             Err(why) => {
                 if self.known.contains(&from) && self.refused.insert(from, why) != Some(why) {
                     tracing::error!(%from, %why, "heartbeat rejected; copy the same authkey and corosync.conf to all nodes and the witness");
                 }
-                None
             }
         }
+        decoded
     }
 }
 
 impl Codec {
-    /// Whether traffic is encrypted and authenticated.
+    pub fn new(digests: Digests, key: Key) -> Self {
+        Self(RwLock::new(Parameters { digests, key, tolerated: Vec::new() }))
+    }
+
+    fn read(&self) -> RwLockReadGuard<'_, Parameters> {
+        self.0.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn write(&self) -> RwLockWriteGuard<'_, Parameters> {
+        self.0.write().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The key with which this machine sends.
+    pub fn key(&self) -> Key {
+        self.read().key
+    }
+
+    /// Whether only authenticated traffic is accepted.
     pub fn has_key(&self) -> bool {
-        self.cipher.is_some()
+        self.read().accepted().all(|key| key.is_some())
     }
 
-    /// Creates a codec for the configuration `digest`. Without a key, traffic is sent in plaintext.
-    pub fn new(digest: [u8; DIGEST_BYTES], key: Option<[u8; 32]>) -> Self {
-        Self { digest, cipher: key.map(|key| XChaCha20Poly1305::new(&key.into())) }
+    /// Accepts traffic under another key too. Returns whether it did not before.
+    pub fn tolerate(&self, key: Key) -> bool {
+        let mut parameters = self.write();
+        let is_new = parameters.accepted().all(|known| known != key);
+        parameters.tolerated.extend(is_new.then_some(key));
+        is_new
     }
 
-    /// A codec that only compares the configuration digests, for use inside TLS.
+    pub fn stop_tolerating(&self, is_meant: impl Fn(&Key) -> bool) {
+        self.write().tolerated.retain(|key| !is_meant(key));
+    }
+
+    /// Sends with these from now on. The previous key is still tolerated.
+    pub fn switch(&self, digests: Digests, key: Key) {
+        let mut parameters = self.write();
+        let previous = std::mem::replace(&mut parameters.key, key);
+        parameters.tolerated.push(previous);
+        parameters.tolerated.retain(|other| *other != key);
+        parameters.digests = digests;
+    }
+
+    /// A codec for use inside TLS.
     pub fn without_key(&self) -> Self {
-        Self::new(self.digest, None)
+        Self::new(self.read().digests, None)
     }
 
-    /// Builds the datagram for a heartbeat.
-    pub fn encode_heartbeat(&self, heartbeat: &Heartbeat) -> Vec<u8> {
-        self.seal(&[], &heartbeat.encode())
+    /// Builds the datagram of a heartbeat, for a receiver that is or is not known to read terms.
+    pub fn encode_heartbeat(&self, heartbeat: &Heartbeat, with_terms: bool) -> Vec<u8> {
+        let parameters = self.read();
+        if with_terms {
+            parameters.seal(parameters.digests.name, &[], &heartbeat.encode())
+        } else {
+            parameters.seal(
+                parameters.digests.settings,
+                &[],
+                &Heartbeat { terms: None, ..heartbeat.clone() }.encode(),
+            )
+        }
     }
 
     /// Verifies a datagram and parses its heartbeat.
     ///
     /// # Errors
-    /// If the sender's key or configuration differs, or the heartbeat is malformed.
+    /// If the sender's key differs, its way of counting votes is unknown, or the heartbeat is malformed.
     pub fn decode_heartbeat(&self, datagram: &[u8]) -> Result<Heartbeat, DecodeError> {
-        Ok(Heartbeat::decode(&self.unseal(&[], datagram)?)?)
+        let parameters = self.read();
+        let (digest, plain) = parameters.unseal(&[], datagram)?;
+        let heartbeat = Heartbeat::decode(&plain)?;
+        match heartbeat.terms {
+            Some(_) if digest != parameters.digests.name => {
+                Err(DecodeError::ClusterName(heartbeat.from.node))
+            }
+            None if heartbeat.reads_terms => Err(DecodeError::NoTerms(heartbeat.from.node)),
+            None if digest != parameters.digests.settings => Err(DecodeError::Configuration),
+            _ => Ok(heartbeat),
+        }
     }
 
     /// Prepends the header and, if a key is configured, encrypts `plain` with XChaCha20-Poly1305 and a random
     /// nonce. The header and `associated_data` are authenticated too. Without a key nothing is encrypted or
     /// authenticated.
     pub fn seal(&self, associated_data: &[u8], plain: &[u8]) -> Vec<u8> {
+        let parameters = self.read();
+        parameters.seal(parameters.digests.settings, associated_data, plain)
+    }
+
+    /// Reverses [`seal`](Self::seal), given the same associated data. The digest does not matter: a channel's first message
+    /// names a view or a member, which only the heartbeats can have told the sender.
+    ///
+    /// # Errors
+    /// If the header is invalid, the sender's key differs, or the data was altered.
+    pub fn unseal(&self, associated_data: &[u8], sealed: &[u8]) -> Result<Vec<u8>, DecodeError> {
+        Ok(self.read().unseal(associated_data, sealed)?.1)
+    }
+}
+
+impl Parameters {
+    fn accepted(&self) -> impl Iterator<Item = Key> {
+        [self.key].into_iter().chain(self.tolerated.iter().copied())
+    }
+
+    fn seal(&self, digest: Digest, associated_data: &[u8], plain: &[u8]) -> Vec<u8> {
         let mut sealed = MAGIC.to_vec();
-        sealed.push(if self.cipher.is_some() { ENCRYPTED } else { PLAIN });
-        sealed.extend_from_slice(&self.digest);
-        let Some(cipher) = &self.cipher else {
+        sealed.push(if self.key.is_some() { ENCRYPTED } else { PLAIN });
+        sealed.extend_from_slice(&digest);
+        let Some(key) = self.key else {
             sealed.extend_from_slice(plain);
             return sealed;
         };
         let mut nonce = [0; NONCE_BYTES];
         getrandom::fill(&mut nonce).expect("the kernel has random numbers");
         let payload = Payload { msg: plain, aad: &[&sealed, associated_data].concat() };
-        let body =
-            cipher.encrypt(&XNonce::from(nonce), payload).expect("the message is within the cipher's limit");
+        let body = XChaCha20Poly1305::new(&key.into()).encrypt(&XNonce::from(nonce), payload);
         sealed.extend_from_slice(&nonce);
-        sealed.extend_from_slice(&body);
+        sealed.extend_from_slice(&body.expect("the message is within the cipher's limit"));
         sealed
     }
 
-    /// Reverses [`seal`](Self::seal), given the same associated data.
-    ///
-    /// # Errors
-    /// If the header is invalid, the sender's key or configuration differs, or the data was altered.
-    pub fn unseal(&self, associated_data: &[u8], sealed: &[u8]) -> Result<Vec<u8>, DecodeError> {
-        let (header, rest) = sealed.split_at_checked(HEADER_BYTES).ok_or(DecodeError::BadHeader)?;
-        if !header.starts_with(&MAGIC) {
-            return Err(DecodeError::BadHeader);
-        }
-        if header[MAGIC.len() + 1..] != self.digest {
-            return Err(DecodeError::Configuration);
-        }
-        match (&self.cipher, header[MAGIC.len()]) {
-            (None, PLAIN) => Ok(rest.to_vec()),
-            (None, ENCRYPTED) => Err(DecodeError::Encrypted),
-            (Some(_), PLAIN) => Err(DecodeError::Unencrypted),
-            (Some(cipher), ENCRYPTED) => {
+    fn unseal(&self, associated_data: &[u8], sealed: &[u8]) -> Result<(Digest, Vec<u8>), DecodeError> {
+        let (header, rest) = sealed.split_first_chunk::<HEADER_BYTES>().ok_or(DecodeError::BadHeader)?;
+        let [_, _, _, _, form, digest @ ..] = *header;
+        let plain = match form {
+            _ if !header.starts_with(&MAGIC) => Err(DecodeError::BadHeader),
+            PLAIN if self.accepted().any(|key| key.is_none()) => Ok(rest.to_vec()),
+            PLAIN => Err(DecodeError::Unencrypted),
+            ENCRYPTED if self.accepted().all(|key| key.is_none()) => Err(DecodeError::Encrypted),
+            ENCRYPTED => {
                 let (nonce, body) = rest.split_first_chunk::<NONCE_BYTES>().ok_or(DecodeError::BadHeader)?;
-                let payload = Payload { msg: body, aad: &[header, associated_data].concat() };
-                cipher.decrypt(&XNonce::from(*nonce), payload).map_err(|_| DecodeError::Key)
+                let aad = [header, associated_data].concat();
+                let decrypt = |key: [u8; 32]| {
+                    XChaCha20Poly1305::new(&key.into())
+                        .decrypt(&XNonce::from(*nonce), Payload { msg: body, aad: &aad })
+                        .ok()
+                };
+                self.accepted().flatten().find_map(decrypt).ok_or(DecodeError::Key)
             }
             _ => Err(DecodeError::BadHeader),
-        }
+        };
+        Ok((digest, plain?))
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn decoding_needs_the_same_key_and_configuration() {
-        let heartbeat = Heartbeat { sent_ns: 7, ..Heartbeat::default() };
-        let [ours, other_key, other_configuration, plain] =
-            [([1; 8], Some([1; 32])), ([1; 8], Some([2; 32])), ([2; 8], Some([1; 32])), ([1; 8], None)]
-                .map(|(digest, key)| Codec::new(digest, key));
-        let sealed = ours.encode_heartbeat(&heartbeat);
-        assert_eq!(ours.decode_heartbeat(&sealed), Ok(heartbeat.clone()));
-        assert_eq!(other_key.decode_heartbeat(&sealed), Err(DecodeError::Key));
-        assert_eq!(other_configuration.decode_heartbeat(&sealed), Err(DecodeError::Configuration));
-        assert_eq!(plain.decode_heartbeat(&sealed), Err(DecodeError::Encrypted));
-        assert_eq!(ours.decode_heartbeat(&plain.encode_heartbeat(&heartbeat)), Err(DecodeError::Unencrypted));
-        assert_eq!(plain.decode_heartbeat(&plain.encode_heartbeat(&heartbeat)), Ok(heartbeat));
-        for len in 0..sealed.len() {
-            assert!(ours.decode_heartbeat(&sealed[..len]).is_err());
-        }
-        for at in 0..sealed.len() {
-            let mut changed = sealed.clone();
-            changed[at] ^= 1;
-            assert!(ours.decode_heartbeat(&changed).is_err(), "byte {at}");
-        }
-    }
-}
+mod tests;

@@ -17,7 +17,7 @@ use crate::clock::now;
 use crate::links::{DATAGRAM_BYTES_MAX, is_transient, resolve};
 use crate::node::new_incarnation;
 use crate::view_store::ViewStore;
-use crate::wire::{Codec, HeartbeatReceiver};
+use crate::wire::{Codec, HeartbeatReceiver, reader_of_terms};
 
 /// How often the shutdown flag is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -33,6 +33,7 @@ pub fn run(
     codec: &Codec,
     store: &ViewStore,
     mut write_history: ViewHistory,
+    earlier_token: Duration,
     shutdown: &AtomicBool,
 ) -> io::Result<()> {
     // Prefer a dual-stack socket, and fall back to IPv4 if the host has no IPv6.
@@ -40,6 +41,7 @@ pub fn run(
         .or_else(|_| UdpSocket::bind(("0.0.0.0", settings.port)))?;
     socket.set_read_timeout(Some(POLL_INTERVAL))?;
     let mut witness = Witness::new(settings.config(), new_incarnation(), now(), write_history);
+    witness.honour_earlier_token(now(), earlier_token);
     // These addresses only select whose errors are logged, so a name that does not resolve is harmless.
     let addresses = settings.nodes.iter().flat_map(|node| &node.addresses);
     let nodes = addresses.filter_map(|address| resolve(address, settings).ok());
@@ -55,7 +57,9 @@ pub fn run(
             Err(why) if is_transient(&why) => continue,
             Err(why) => return Err(why),
         };
-        let heartbeat = receiver.decode(codec, &datagram[..len], from);
+        let decoded = receiver.decode(codec, &datagram[..len], from);
+        let reads_terms = reader_of_terms(&decoded).is_some();
+        let heartbeat = decoded.ok();
         if let Some(heartbeat) = heartbeat
             .as_ref()
             .filter(|heartbeat| settings.nodes.iter().any(|node| node.id == heartbeat.from.node))
@@ -65,6 +69,7 @@ pub fn run(
             stats.last_seen.insert(heartbeat.from.node, Instant::now());
         }
         let reply = heartbeat.and_then(|heartbeat| witness.handle_heartbeat(now(), heartbeat));
+        let reply = reply.or_else(|| reads_terms.then(|| witness.introduction()));
         if witness.write_history() != write_history {
             if let Err(why) = store.write(&witness.write_history().0) {
                 tracing::error!(%why, "cannot save the witness state; withholding the vote. Check /var/lib/corosync");
@@ -73,7 +78,7 @@ pub fn run(
             write_history = witness.write_history();
         }
         if let Some(heartbeat) = reply {
-            let _ = socket.send_to(&codec.encode_heartbeat(&heartbeat), from);
+            let _ = socket.send_to(&codec.encode_heartbeat(&heartbeat, reads_terms), from);
         }
     }
     Ok(())

@@ -5,6 +5,8 @@ use std::io::{self, ErrorKind, Write as _};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
+use cluster_conf::{Settings, WitnessLocation};
+use cluster_engine::DiskLease;
 use cluster_format::{LEASE_BYTES, LeaseRecord, NotAWitness};
 use rustix::fs::{Mode, OFlags, open};
 
@@ -44,22 +46,22 @@ pub struct WitnessDisk {
 }
 
 impl WitnessDisk {
-    /// Opens the device for direct I/O and checks its lease record.
+    fn open(device: &Path, digest: [u8; 8]) -> io::Result<Self> {
+        let flags = OFlags::RDWR | OFlags::DIRECT | OFlags::DSYNC | OFlags::CLOEXEC;
+        Ok(Self { file: open(device, flags, Mode::empty())?.into(), digest })
+    }
+
+    /// A disk that was formatted for other settings passes, because they may be changing. It gives no vote.
     ///
     /// # Errors
-    /// If the device cannot be read or is not this cluster's witness.
-    pub fn open(device: &Path, digest: [u8; 8]) -> Result<Self, WitnessDiskError> {
-        let named = |source: io::Error| WitnessDiskError::Io { device: device.to_owned(), source };
-        let flags = OFlags::RDWR | OFlags::DIRECT | OFlags::DSYNC | OFlags::CLOEXEC;
-        let file = open(device, flags, Mode::empty()).map_err(|why| named(why.into()))?;
-        let disk = Self { file: file.into(), digest };
-        disk.read().map_err(|why| match why {
-            RecordError::NotAWitness(source) => {
-                WitnessDiskError::NotAWitness { device: device.to_owned(), source }
-            }
-            RecordError::Io(source) => named(source),
-        })?;
-        Ok(disk)
+    /// If the device cannot be read or is no witness.
+    pub fn check(device: &Path) -> Result<(), WitnessDiskError> {
+        let device = device.to_owned();
+        match Self::open(&device, [0; 8]).map_err(RecordError::from).and_then(|disk| disk.read()) {
+            Ok(_) | Err(RecordError::NotAWitness(NotAWitness::Configuration)) => Ok(()),
+            Err(RecordError::NotAWitness(source)) => Err(WitnessDiskError::NotAWitness { device, source }),
+            Err(RecordError::Io(source)) => Err(WitnessDiskError::Io { device, source }),
+        }
     }
 
     /// Writes an empty lease record over the first sector of `device`.
@@ -93,32 +95,66 @@ impl WitnessDisk {
     }
 }
 
-/// Polls the witness disk for ever, claiming or renewing its vote whenever this node needs it. A disk that
+pub fn device(settings: &Settings) -> Option<&Path> {
+    match &settings.witness.as_ref()?.location {
+        WitnessLocation::Disk(device) => Some(device),
+        WitnessLocation::Machine(_) => None,
+    }
+}
+
+/// Polls the configured witness disk for ever, claiming or renewing its vote whenever this node needs it. A disk that
 /// fails or hangs gives no vote.
-pub fn poll(disk: &WitnessDisk, node: &Node) {
-    let Some(mut lease) = node.disk_lease() else { return };
-    let mut last_error = String::new();
+pub fn poll(node: &Node) {
     loop {
-        while node.is_withdrawn() {
-            std::thread::sleep(node.heartbeat_interval());
+        let settings = node.settings();
+        if let Some(device) = device(&settings) {
+            poll_device(node, device, &settings);
         }
-        let began = now();
-        let result = disk.read().and_then(|record| {
-            let (view, weight) = node.view();
-            let (write, vote) = lease.handle_read(began, now(), record, &view, weight);
-            vote.into_iter().for_each(|vote| node.take_vote(vote));
-            if let Some(record) = write {
-                disk.write(&record)?;
-                let (view, _) = node.view();
-                lease.handle_write(record, now(), &view).into_iter().for_each(|vote| node.take_vote(vote));
-            }
-            Ok(())
-        });
-        let why = result.err().map(|why| why.to_string()).unwrap_or_default();
-        if why != last_error && !why.is_empty() {
-            tracing::error!(why, "cannot access the witness disk; it gives no vote until you restore access");
-        }
-        last_error = why;
         std::thread::sleep(node.heartbeat_interval());
     }
+}
+
+/// Returns when a reload has changed the device or the lease's parameters, or if the device cannot be opened.
+fn poll_device(node: &Node, path: &Path, settings: &Settings) {
+    let disk = match WitnessDisk::open(path, settings.digest()) {
+        Ok(disk) => disk,
+        Err(why) => return report(node, path, Err(why.into())),
+    };
+    let is_current = |now: &Settings| device(now) == Some(path) && now.digest() == disk.digest;
+    let mut lease = DiskLease::new(settings.config(), node.me());
+    while is_current(&node.settings()) {
+        if !node.is_withdrawn() {
+            report(node, path, renew(&disk, &mut lease, node));
+        }
+        std::thread::sleep(node.heartbeat_interval());
+    }
+    report(node, path, Ok(()));
+}
+
+fn renew(disk: &WitnessDisk, lease: &mut DiskLease, node: &Node) -> Result<(), RecordError> {
+    let began = now();
+    let record = disk.read()?;
+    let (view, weight) = node.view();
+    let (write, vote) = lease.handle_read(began, now(), record, &view, weight);
+    vote.into_iter().for_each(|vote| node.take_vote(vote));
+    if let Some(record) = write {
+        disk.write(&record)?;
+        let (view, _) = node.view();
+        lease.handle_write(record, now(), &view).into_iter().for_each(|vote| node.take_vote(vote));
+    }
+    Ok(())
+}
+
+fn report(node: &Node, device: &Path, result: Result<(), RecordError>) {
+    let problem = result.err().map(|why| match why {
+        RecordError::NotAWitness(NotAWitness::Configuration) => format!(
+            "{why}. If they were changed, wait until all nodes are members, and run `lockstep cluster make-witness --force {}`",
+            device.display()
+        ),
+        _ => format!("{}: {why}", device.display()),
+    });
+    if let Some(why) = problem.as_ref().filter(|_| node.witness_problem() != problem) {
+        tracing::error!(why, "cannot access the witness disk; it gives no vote until you restore access");
+    }
+    node.set_witness_problem(problem);
 }

@@ -3,21 +3,21 @@
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
-use std::path::PathBuf;
 use std::process::{Command, ExitCode};
 
 use clap::{CommandFactory, Parser};
 use cluster_api::membership::{Request, Status};
 
-use crate::{CommandResult, daemon, exit_status, status};
+use crate::{CommandResult, corosync_original, daemon, exit_status, status};
 
 const PROGRAM: &str = "corosync-cmapctl";
 
-/// Corosync's own tool, and its names while it is diverted.
-const ORIGINALS: [&str; 3] = [
-    "/usr/sbin/corosync-cmapctl",
-    "/usr/sbin/corosync-cmapctl.distrib",
-    "/usr/sbin/corosync-cmapctl.distrib-sbin",
+const SWITCHES: [&str; 5] = [
+    "quorum.two_node",
+    "quorum.wait_for_all",
+    "quorum.auto_tie_breaker",
+    "quorum.last_man_standing",
+    "quorum.allow_downscale",
 ];
 
 const CANCEL_WAIT_FOR_ALL: [&str; 3] = ["quorum.cancel_wait_for_all", "u8", "1"];
@@ -29,7 +29,7 @@ const CANCEL_WAIT_FOR_ALL: [&str; 3] = ["quorum.cancel_wait_for_all", "u8", "1"]
     Without it, -C, -D, -T, -d, -p, -t and `-m stats` are unsupported.")]
 struct CommandLine {
     /// Get these keys, instead of all that begin so
-    #[arg(short, conflicts_with = "set")]
+    #[arg(short, conflicts_with = "set", requires = "keys")]
     get: bool,
     /// With -g, print only the values
     #[arg(short)]
@@ -57,9 +57,7 @@ pub fn command_line() -> clap::Command {
 
 pub fn corosync_cmapctl(args: Vec<OsString>) -> ExitCode {
     let status: Option<Status> = status();
-    if let Some(original) = original().filter(|_| status.as_ref().is_none_or(|status| status.is_on_corosync))
-        && is_corosync_running()
-    {
+    if let Some(original) = corosync_original::find(PROGRAM, status.as_ref()) {
         return exit_status(PROGRAM, Err(Command::new(original).args(args).exec()));
     }
     let options: CommandLine = cli::parse(args, 1);
@@ -73,15 +71,6 @@ pub fn corosync_cmapctl(args: Vec<OsString>) -> ExitCode {
     if show(&options, &keys(&status)) { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-fn original() -> Option<PathBuf> {
-    ORIGINALS.iter().map(PathBuf::from).find(|path| path.symlink_metadata().is_ok_and(|file| file.is_file()))
-}
-
-/// Corosync's services listen on abstract sockets.
-fn is_corosync_running() -> bool {
-    std::fs::read("/proc/net/unix").is_ok_and(|sockets| String::from_utf8_lossy(&sockets).contains(" @cmap"))
-}
-
 fn set(words: &[String]) -> CommandResult {
     if words != CANCEL_WAIT_FOR_ALL {
         let supported: String = CANCEL_WAIT_FOR_ALL.join(" ");
@@ -93,7 +82,7 @@ fn set(words: &[String]) -> CommandResult {
 /// Returns whether all that was asked for exists.
 fn show(options: &CommandLine, keys: &Keys) -> bool {
     let everything: [String; 1] = [String::new()];
-    let asked: &[String] = if options.keys.is_empty() && !options.get { &everything } else { &options.keys };
+    let asked: &[String] = if options.keys.is_empty() { &everything } else { &options.keys };
     asked.iter().all(|wanted| {
         let matches = |key: &String| if options.get { key == wanted } else { key.starts_with(wanted) };
         let found: Vec<_> = keys.iter().filter(|(key, _)| matches(key)).collect();
@@ -115,6 +104,14 @@ fn keys(status: &Status) -> Keys {
     let mut keys: Keys = Keys::new();
     let mut add =
         |key: &str, kind, value: &dyn ToString| drop(keys.insert(key.to_owned(), (kind, value.to_string())));
+    for (key, value) in &status.settings {
+        let kind = match value.parse::<u32>() {
+            Ok(_) if SWITCHES.contains(&key.as_str()) => "u8",
+            Ok(_) => "u32",
+            Err(_) => "str",
+        };
+        add(key, kind, value);
+    }
     add("totem.cluster_name", "str", &status.cluster);
     add("totem.version", "u32", &2);
     for (name, value) in [("token", status.token_ms), ("consensus", status.consensus_ms)] {

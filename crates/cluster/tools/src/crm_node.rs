@@ -72,7 +72,9 @@ impl CommandLine {
             let members = status.nodes.iter().filter(|node| node.is_member);
             output.line(String::from_iter(members.map(|node| format!("{} ", node.name))));
         } else if self.quorum {
-            output.line(u8::from(status.total_votes() >= status.needed_votes()).to_string());
+            output.line(
+                u8::from(status.is_quorate() || status.total_votes() >= status.needed_votes()).to_string(),
+            );
         } else if self.cluster_id {
             output.line(status.node.to_string());
         } else {

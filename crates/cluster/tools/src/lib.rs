@@ -8,6 +8,7 @@ mod cfgtool;
 mod cibadmin;
 mod cman_tool;
 mod cmapctl;
+mod corosync_original;
 mod crm;
 mod crm_attribute;
 mod crm_failcount;

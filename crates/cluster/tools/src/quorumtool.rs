@@ -123,6 +123,8 @@ fn quorum(status: &Status, date: &str, options: &CommandLine) -> String {
         (status.two_node, "2Node "),
         (is_quorate, "Quorate "),
         (status.waits_for_all, "WaitForAll "),
+        (status.last_man_standing, "LastManStanding "),
+        (status.tie_breaker.is_some(), "AutoTieBreaker "),
         (status.witness_votes.is_some(), "Qdevice "),
     ] {
         flags += if is_set { flag } else { "" };

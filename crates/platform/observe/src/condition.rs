@@ -130,12 +130,18 @@ codes! {
         "Repair the fence device, or turn {item} off yourself and run `lockstep cluster confirm-off \
          {item}`.";
     CLUSTER_NODE_REJECTED: Critical "cluster-node-rejected"
-        "A node is running with another key or other quorum settings, so it cannot be a member."
-        "Give {item} the same /etc/corosync/authkey and corosync.conf, and run `systemctl restart corosync` there.";
+        "A node is running with another key, or with settings that do not fit the members', so it cannot be a member."
+        "Give all nodes the same /etc/corosync/authkey and corosync.conf. Then run `corosync-cfgtool -R` on a member, \
+         and `systemctl restart corosync` on {item}.";
+    CLUSTER_SETTINGS_DIFFER: Warning "cluster-settings-differ"
+        "The nodes run with different votes or timeouts. A write lease needs a quorum by each of their settings."
+        "Give all nodes the same corosync.conf, and run `corosync-cfgtool -R`. If {item} is off, confirm that with \
+         `lockstep cluster confirm-off {item}`.";
     CLUSTER_NODE_UNCONNECTED: Critical "cluster-node-unconnected"
-        "A node sends heartbeats, but its TCP port is filtered or TLS fails. It is excluded if a quorum remains. \
-         Otherwise no resource is recovered."
-        "Open that port on {item}, or compare `lockstep tls status` on both nodes. It then joins by itself.";
+        "A node sends heartbeats, but its TCP port is filtered or TLS fails. It is kept out, excluded if a quorum remains, or \
+         fenced. Where none of that is possible, no resource is recovered."
+        "Open that port on {item}, or compare `lockstep tls status` on both nodes. It then joins by itself. To go on \
+         without it, run `systemctl restart corosync` there.";
     CLUSTER_STATE_UNSAVED: Critical "cluster-state-unsaved"
         "The disk of /var/lib is full, read-only or hung. The node works from memory, but gets no write lease \
          while a lost node is not fenced."

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cluster_engine::{Config, Event, Membership, Witness};
-use cluster_format::Heartbeat;
+use cluster_format::{Heartbeat, QuorumRule};
 use units::Instant;
 
 /// Fuzz target: checks that a cluster heartbeat decoded from the input is unchanged by encoding and decoding,
@@ -13,13 +13,12 @@ pub fn run(input: &[u8]) {
     assert_eq!(Heartbeat::decode(&heartbeat.encode()), Ok(heartbeat.clone()));
     let token = Duration::from_secs(1);
     let config = Config {
-        votes: (1..=3).map(|node| (node, 1)).collect(),
-        witness_votes: 1,
-        expected_votes: 0,
+        rule: QuorumRule::of_equals(3, 1),
         token,
         consensus: token,
         heartbeat_interval: token / 10,
         waits_for_all: false,
+        standing_window: Some(token),
     };
     let mut witness = Witness::new(config.clone(), 1, Instant(0), Default::default());
     let mut node = Membership::new(config, 1, 1, Instant(0), Default::default());

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use testing_lab::{TestLab, can_run, cluster};
 
-const TIMEOUT: Duration = Duration::from_secs(60);
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 
-const NODES: [(&str, &str); 3] = [("a", "10.1.0.2"), ("b", "10.1.0.3"), ("c", "10.1.0.4")];
+pub const NODES: [(&str, &str); 3] = [("a", "10.1.0.2"), ("b", "10.1.0.3"), ("c", "10.1.0.4")];
 
 /// Active while /run/db exists.
 const AGENT: &str = "#!/bin/sh\ncase $1 in start) touch /run/db;; stop) rm -f /run/db;; monitor) test -e /run/db || exit 7;; esac";
@@ -15,14 +15,14 @@ const AGENT: &str = "#!/bin/sh\ncase $1 in start) touch /run/db;; stop) rm -f /r
 const FENCE_AGENT: &str =
     "#!/bin/sh\ngrep -Eq \"action=(off|reboot)\" || exit 0\ntouch /run/asked\ntest ! -e /run/broken";
 
-const DEVICE: &str = "primitive power stonith:fence_test params pcmk_host_list='a b c'";
+pub const DEVICE: &str = "primitive power stonith:fence_test params pcmk_host_list='a b c'";
 
-const RUNS: &str = "test -e /run/db";
+pub const RUNS: &str = "test -e /run/db";
 
 const DAEMON: &str = "-f '[c]luster daemon'";
 
 /// Starts `size` nodes, each with a small /var/lib of its own. The resource `db` runs on `home`.
-fn start(name: &str, size: usize, home: &str, configuration: &str) -> TestLab {
+pub fn start(name: &str, size: usize, home: &str, configuration: &str) -> TestLab {
     let (lab, nodes) = (TestLab::pair(name), &NODES[..size]);
     nodes[2..].iter().for_each(|(server, _)| lab.boot(server, &["net"]));
     cluster::configure_with_witness(&lab, nodes, None);
@@ -45,11 +45,11 @@ fn start(name: &str, size: usize, home: &str, configuration: &str) -> TestLab {
     lab
 }
 
-fn await_members(lab: &TestLab, server: &str, count: usize) {
+pub fn await_members(lab: &TestLab, server: &str, count: usize) {
     lab.wait_until(TIMEOUT, server, &format!("test $(corosync-quorumtool -l | grep -c '1 [abc]') = {count}"));
 }
 
-fn kill(lab: &TestLab, server: &str) {
+pub fn kill(lab: &TestLab, server: &str) {
     lab.wait_until(
         TIMEOUT,
         server,
@@ -57,19 +57,24 @@ fn kill(lab: &TestLab, server: &str) {
     );
 }
 
-fn restart(lab: &TestLab, server: &str) {
+pub fn stop(lab: &TestLab, server: &str) {
+    lab.inside(server, &format!("pkill {DAEMON}"));
+    lab.wait_until(TIMEOUT, server, &format!("! pgrep {DAEMON}"));
+}
+
+pub fn restart(lab: &TestLab, server: &str) {
     kill(lab, server);
     cluster::daemon(lab, server, "cluster daemon");
 }
 
 /// Waits for a condition with this reason, and returns what the status advises.
-fn await_condition(lab: &TestLab, server: &str, code: &str, reason: &str) -> String {
+pub fn await_condition(lab: &TestLab, server: &str, code: &str, reason: &str) -> String {
     let text = "lockstep status | tr -s ' \\n' ' '";
     lab.wait_until(TIMEOUT, server, &format!("{text} | grep -q 'why: [^[]*{reason}[^[]*.{code}'"));
     lab.inside(server, text).split_once(&format!("[{code}]")).unwrap().1.to_owned()
 }
 
-fn advised_command(lab: &TestLab, server: &str, code: &str, reason: &str) -> String {
+pub fn advised_command(lab: &TestLab, server: &str, code: &str, reason: &str) -> String {
     await_condition(lab, server, code, reason).split('`').nth(1).unwrap().to_owned()
 }
 
@@ -126,6 +131,7 @@ fn without_wait_for_all_one_of_two_starts_once_it_has_fenced_the_other() {
     lab.inside("a", "rm /run/broken");
     lab.wait_until(TIMEOUT, "a", RUNS);
 
+    lab.inside("b", "rm /etc/corosync/authkey && lockstep cluster keygen");
     cluster::daemon(&lab, "b", "cluster daemon");
     await_condition(&lab, "a", "cluster-node-rejected", "heartbeats of b are rejected");
     assert!(
@@ -149,8 +155,6 @@ fn the_last_of_three_continues_once_both_others_are_confirmed() {
     );
     assert!(lab.expect_status("a", "lockstep cluster confirm-off b d", 1).contains("the nodes are a, b, c"));
     lab.expect_status("a", "lockstep cluster confirm-off b && sleep 1 && corosync-quorumtool -s", 2);
-    assert!(lab.expect_status("a", "corosync-quorumtool -e 1", 1).contains("could restart"));
-    lab.expect_status("a", "stonith_admin --fence c && sleep 1 && corosync-quorumtool -s", 2);
     lab.inside("a", &advised);
     lab.wait_until(TIMEOUT, "a", RUNS);
 
@@ -217,6 +221,71 @@ fn a_member_with_a_filtered_port_is_excluded_until_it_opens() {
         filter("-D");
         lab.wait_until(TIMEOUT, "c", "crm_mon -1 | grep -F 'Online: [ a b c ]'");
     }
+}
+
+#[test]
+fn a_member_of_a_pair_with_a_filtered_port_is_fenced_or_restarted_and_then_kept_out() {
+    if !can_run("a_member_of_a_pair_with_a_filtered_port_is_fenced_or_restarted_and_then_kept_out") {
+        return;
+    }
+    let lab = start("sick-pair", 2, "b", DEVICE);
+    let filter = |action: &str| {
+        lab.inside("b", &format!("iptables {action} INPUT ! -i lo -p tcp --dport 5405 -j DROP"))
+    };
+    for is_fenced in [true, false] {
+        lab.inside("a", &format!("crm configure property stonith-enabled={is_fenced}; rm -f /run/asked"));
+        filter("-A");
+        let advice = await_condition(&lab, "a", "cluster-node-unconnected", "no TCP connection to b");
+        if is_fenced {
+            lab.wait_until(TIMEOUT, "a", "test -e /run/asked");
+            kill(&lab, "b");
+        } else {
+            assert!(advice.contains("run `systemctl restart corosync` there"), "{advice}");
+            stop(&lab, "b");
+        }
+        lab.wait_until(TIMEOUT, "a", RUNS);
+        lab.inside("a", "rm -f /run/asked");
+        cluster::daemon(&lab, "b", "cluster daemon");
+        lab.wait_until(TIMEOUT, "a", "corosync-cfgtool -sb | grep '= n3'");
+        await_condition(&lab, "a", "cluster-node-unconnected", "no TCP connection to b");
+        recovers(&lab, "a");
+        lab.inside("a", "! test -e /run/asked");
+        filter("-D");
+        lab.wait_until(TIMEOUT, "b", RUNS);
+    }
+}
+
+#[test]
+fn a_member_whose_lock_manager_is_filtered_gives_up_its_join() {
+    if !can_run("a_member_whose_lock_manager_is_filtered_gives_up_its_join") {
+        return;
+    }
+    let lab = start("filtered-locks", 3, "a", "primitive dlm ocf:pacemaker:controld\nclone dlms dlm");
+    for server in ["a", "b"] {
+        lab.wait_until(TIMEOUT, server, "dlm_tool join space");
+    }
+    let filter = |action: &str| {
+        lab.inside(
+            "c",
+            &format!("for c in INPUT OUTPUT; do iptables {action} $c -p tcp --dport 21064 -j DROP; done"),
+        )
+    };
+    filter("-A");
+    lab.wait_until(TIMEOUT, "c", "dlm_tool ls");
+    lab.inside("c", "setsid dlm_tool join space > /run/said 2>&1 < /dev/null &");
+    await_condition(&lab, "a", "cluster-node-unconnected", "lock manager of c, on port 21064");
+    let runs_with = |members: &str| {
+        format!("dlm_tool ls | grep '^members *{members} *$' && ! lockstep status | grep recovering")
+    };
+    lab.wait_until(TIMEOUT, "a", &runs_with("1 2"));
+    lab.wait_until(
+        TIMEOUT,
+        "c",
+        "grep refused /run/said && dlm_tool dump | grep 'does not answer on TCP port 21064'",
+    );
+    filter("-D");
+    lab.wait_until(TIMEOUT, "c", "dlm_tool join space");
+    lab.wait_until(TIMEOUT, "a", &runs_with("1 2 3"));
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 mod cib;
 mod cluster;
+mod cluster_changes;
 mod cluster_stop;
 mod cluster_waits;
 mod faults;

@@ -12,10 +12,10 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 const NODES: [(&str, &str); 3] = [("a", "10.1.0.2"), ("b", "10.1.0.3"), ("c", "10.1.0.4")];
 
 /// A shared disk that each server reaches through its own loop device, as on a SAN.
-struct Disk(Vec<String>);
+pub struct Disk(Vec<String>);
 
 impl Disk {
-    fn new(lab: &TestLab, file: &Path) -> Self {
+    pub fn new(lab: &TestLab, file: &Path) -> Self {
         let losetup = |(server, _): &(&str, &str)| {
             let output =
                 Command::new("losetup").args(["--find", "--show"]).arg(file).output().expect("losetup runs");

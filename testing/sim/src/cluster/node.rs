@@ -1,6 +1,8 @@
 //! A simulated machine: its daemon, its clock and its persistent state.
 
-use cluster_engine::{DiskLease, Membership, View, Witness, WriteLease};
+use std::time::Duration;
+
+use cluster_engine::{Config, DiskLease, Membership, View, Witness, WriteLease};
 use cluster_format::{ViewHistory, ViewId};
 use units::Instant;
 
@@ -23,6 +25,10 @@ pub struct Machine {
     /// A random id that changes each time the simulated machine boots.
     pub incarnation: u64,
     pub daemon: Daemon,
+    /// The machine's own settings, if they differ from the cluster's first ones.
+    pub config: Option<Config>,
+    /// The longest token timeout that its daemon has saved.
+    pub saved_token: Duration,
     /// The machine's monotonic clock, which may drift.
     pub clock: Clock,
     /// The simulation time until which the machine is frozen.
@@ -53,6 +59,8 @@ impl Machine {
         Self {
             incarnation: 0,
             daemon: Daemon::Stopped,
+            config: None,
+            saved_token: Duration::ZERO,
             clock,
             paused_until: 0,
             write_lease,

@@ -6,9 +6,9 @@ use super::world::{World, WorldEvent, format_view};
 use crate::world::S;
 
 /// A function that injects one fault into the simulated cluster.
-type Step = fn(&mut World<()>);
+pub type Step = fn(&mut World<()>);
 
-const STEPS: [Step; 10] = [
+pub const STEPS: [Step; 10] = [
     restart,
     restart,
     power_cut_all,
@@ -23,14 +23,14 @@ const STEPS: [Step; 10] = [
 
 /// Boots the simulated cluster and injects random faults to test membership. Any invariant violation is left
 /// in `world.fault`.
-pub fn run(world: &mut World<()>) {
+pub fn run(world: &mut World<()>, steps: &[Step]) {
     for at in 0..world.machines.len() {
         let delay = if world.rng.chance(70) { 0 } else { world.rng.within(0, 10 * S) };
         world.schedule(delay, WorldEvent::Boots { at });
     }
     world.run_for(2 * S);
     for _ in 0..world.rng.within(2, 12) {
-        let step = world.rng.pick(&STEPS);
+        let step = world.rng.pick(steps);
         step(world);
         let token = world.config.token.as_nanos() as u64;
         let pause = world.rng.within(0, 4 * token);

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use cluster_engine::{Action, Config, DiskLease, Event, Membership, View, WITNESS, Witness};
-use cluster_format::{Heartbeat, LeaseRecord, Member};
+use cluster_format::{Heartbeat, LeaseRecord, Member, QuorumRule};
 
 use super::load::Workload;
 use super::network::Network;
@@ -64,7 +64,7 @@ pub struct World<L: Workload> {
     pub network: Network,
     /// The record on the witness disk, or `None` if the witness is a machine or absent.
     pub disk: Option<LeaseRecord>,
-    /// The membership configuration that all nodes share.
+    /// The membership configuration with which all machines begin.
     pub config: Config,
     /// The minimum and maximum run time of the simulated fence agent in nanoseconds, or `None` without
     /// fencing.
@@ -104,13 +104,12 @@ impl<L: Workload> World<L> {
         let has_witness = rng.chance(if nodes.is_multiple_of(2) { 60 } else { 20 });
         let token = Duration::from_millis(rng.pick(&[300, 1000, 3000]));
         let config = Config {
-            votes: (1..=nodes).map(|node| (node, 1)).collect(),
-            witness_votes: u32::from(has_witness),
-            expected_votes: 0,
+            rule: QuorumRule::of_equals(nodes, has_witness.into()),
             token,
             consensus: token * 6 / 5,
             heartbeat_interval: token / rng.pick(&[5, 10]),
             waits_for_all: rng.chance(20),
+            standing_window: None,
         };
         let now = Rc::new(Cell::new(0));
         let machines = (0..=nodes).map(|_| {
@@ -258,7 +257,9 @@ impl<L: Workload> World<L> {
         self.trace(|| format!("{at} boots"));
         // Incarnations are random, so the engine cannot rely on their order.
         let incarnation = self.rng.next() | 1;
-        let (config, machine) = (self.config.clone(), &mut self.machines[at]);
+        let machine = &mut self.machines[at];
+        let config = machine.config.as_ref().unwrap_or(&self.config).clone();
+        machine.saved_token = machine.saved_token.max(config.token);
         let now = machine.now();
         machine.incarnation = incarnation;
         machine.paused_until = 0;
@@ -268,18 +269,15 @@ impl<L: Workload> World<L> {
         if at == WITNESS_AT && self.disk.is_some() {
             // A witness disk needs no machine.
         } else if at == WITNESS_AT {
-            machine.daemon =
-                Daemon::Witness(Box::new(Witness::new(config, incarnation, now, machine.witness_history)));
+            let mut witness = Witness::new(config, incarnation, now, machine.witness_history);
+            witness.honour_earlier_token(now, machine.saved_token);
+            machine.daemon = Daemon::Witness(Box::new(witness));
         } else {
             machine.disk_lease =
                 self.disk.map(|_| DiskLease::new(config.clone(), Member { node: at as u32, incarnation }));
-            machine.daemon = Daemon::Node(Box::new(Membership::new(
-                config,
-                at as u32,
-                incarnation,
-                now,
-                machine.persisted_view,
-            )));
+            let mut node = Membership::new(config, at as u32, incarnation, now, machine.persisted_view);
+            node.honour_earlier_token(now, machine.saved_token);
+            machine.daemon = Daemon::Node(Box::new(node));
             self.drive_node(at, Event::Timeout);
             if self.disk.is_some() {
                 self.schedule(0, WorldEvent::DiskRead { at, incarnation });
@@ -429,7 +427,7 @@ impl<L: Workload> World<L> {
                 Action::Send(heartbeat) => {
                     let bytes: Rc<[u8]> = heartbeat.encode().into();
                     self.trace_hash ^= bytes.len() as u64;
-                    let first = usize::from(self.config.witness_votes == 0);
+                    let first = usize::from(self.config.rule.witness_votes == 0);
                     for to in (first..self.machines.len()).filter(|to| *to != at) {
                         self.send(at, to, &bytes);
                     }

@@ -1,23 +1,19 @@
 //! The witness disk's lease, passed from one node to another.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cluster_engine::{Config, DiskLease, View};
-use cluster_format::{Heartbeat, LeaseRecord, Member, ViewId};
+use cluster_format::{Heartbeat, LeaseRecord, Member, QuorumRule, ViewId};
 use units::Instant;
 
 const TOKEN: Duration = Duration::from_secs(1);
 
 fn config() -> Config {
     Config {
-        votes: BTreeMap::from([(1, 1), (2, 1)]),
-        witness_votes: 1,
-        expected_votes: 0,
+        rule: QuorumRule::of_equals(2, 1),
         token: TOKEN,
-        consensus: TOKEN,
         heartbeat_interval: TOKEN / 10,
-        waits_for_all: false,
+        ..Config::default()
     }
 }
 

@@ -8,6 +8,8 @@ mod dlm_manager;
 mod dlm_midcomms;
 mod dlm_plock;
 mod dlm_resource;
+mod perfect_cluster;
+mod quorum_rules;
 #[path = "../../../format/tests/captures/read.rs"]
 mod read;
 mod sole_view;

@@ -1,71 +1,8 @@
 //! A view that goes on without quorum, because all other nodes are off.
 
-use std::collections::BTreeMap;
-use std::time::Duration;
+use cluster_engine::Event;
 
-use cluster_engine::{Action, Event, Membership, WriteLease};
-use cluster_format::{Config, NodeId, ViewId};
-use units::Instant;
-
-const TOKEN: Duration = Duration::from_secs(1);
-
-/// Nodes on a perfect network, with perfect disks.
-struct Cluster {
-    config: Config,
-    now: Instant,
-    nodes: BTreeMap<NodeId, (Membership, WriteLease)>,
-}
-
-impl Cluster {
-    fn new(size: u32, waits_for_all: bool, running: &[NodeId]) -> Self {
-        let config = Config {
-            votes: (1..=size).map(|node| (node, 1)).collect(),
-            witness_votes: 0,
-            expected_votes: 0,
-            token: TOKEN,
-            consensus: TOKEN,
-            heartbeat_interval: TOKEN / 10,
-            waits_for_all,
-        };
-        let mut cluster = Self { config, now: Instant(1), nodes: BTreeMap::new() };
-        running.iter().for_each(|node| cluster.start(*node));
-        cluster
-    }
-
-    fn start(&mut self, node: NodeId) {
-        let membership = Membership::new(self.config.clone(), node, self.now.0, self.now, ViewId::default());
-        self.nodes.insert(node, (membership, WriteLease::default()));
-    }
-
-    fn handle(&mut self, node: NodeId, event: Event) {
-        let mut events = vec![(node, event)];
-        while let Some((node, event)) = events.pop() {
-            let mut actions = Vec::new();
-            self.now = self.now + Duration::from_micros(1);
-            self.nodes.get_mut(&node).unwrap().0.handle(self.now, event, &mut actions);
-            for action in actions {
-                match action {
-                    Action::Send(it) => {
-                        events.extend(self.nodes.keys().map(|to| (*to, Event::Heartbeat(it.clone()))))
-                    }
-                    Action::WriteLease(lease) => self.nodes.get_mut(&node).unwrap().1 = lease,
-                    Action::Install { .. } => {}
-                }
-            }
-        }
-    }
-
-    /// The nodes with a write lease, once nothing changes any more.
-    fn writers(&mut self) -> Vec<NodeId> {
-        for _ in 0..50 {
-            self.now = self.now + TOKEN / 10;
-            Vec::from_iter(self.nodes.keys().copied())
-                .into_iter()
-                .for_each(|node| self.handle(node, Event::Timeout));
-        }
-        self.nodes.iter().filter(|(_, (_, lease))| lease.until > self.now).map(|(node, _)| *node).collect()
-    }
-}
+use crate::perfect_cluster::Cluster;
 
 #[test]
 fn one_of_two_writes_only_after_the_word_that_the_other_is_off() {

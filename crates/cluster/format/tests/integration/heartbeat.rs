@@ -1,6 +1,12 @@
 //! Heartbeats survive an encoding round trip, and malformed input is rejected without a panic.
 
-use cluster_format::{Heartbeat, Malformed, Member, PeerEntry, ViewHistory, ViewId};
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster_format::{
+    Heartbeat, Malformed, Member, PeerEntry, QuorumRule, Standing, TOKEN_RANGE_MS, Terms, TieBreaker,
+    ViewHistory, ViewId,
+};
 use proptest::collection::{btree_map, vec};
 use proptest::option;
 use proptest::prelude::{Strategy, any, proptest};
@@ -28,17 +34,37 @@ fn rows() -> impl Strategy<Value = Vec<PeerEntry>> {
     })
 }
 
+fn terms() -> impl Strategy<Value = Arc<Terms>> {
+    let nodes = btree_map(1..u32::MAX, any::<(u16, bool)>(), 0..40);
+    (TOKEN_RANGE_MS, nodes, any::<(u16, u32)>(), 0..5_u32, option::of(1..u64::MAX)).prop_map(
+        |(token_ms, nodes, (witness_votes, expected_votes), tie_breaker, number)| {
+            let standing = nodes.iter().filter(|(_, (_, stands))| *stands).map(|(node, _)| *node).collect();
+            let rule = QuorumRule {
+                votes: nodes.iter().map(|(node, (votes, _))| (*node, (*votes).into())).collect(),
+                witness_votes: witness_votes.into(),
+                expected_votes,
+                tie_breaker: [TieBreaker::Lowest, TieBreaker::Highest, TieBreaker::Node(7)]
+                    .get(tie_breaker as usize)
+                    .copied(),
+                standing: number.map(|number| Standing { number, nodes: standing }),
+            };
+            Arc::new(Terms { token: Duration::from_millis(token_ms), rule })
+        },
+    )
+}
+
 fn heartbeat() -> impl Strategy<Value = Heartbeat> {
     let permitted = [view(), view(), view(), view()].prop_map(ViewHistory);
     let views = (view(), option::of(view()), permitted);
-    (member(), any::<u64>(), views, any::<[bool; 4]>(), any::<u32>(), rows()).prop_map(
+    (member(), any::<u64>(), views, any::<[bool; 5]>(), any::<u32>(), rows(), option::of(terms())).prop_map(
         |(
             from,
             sent_ns,
             (view, accepted, write_history),
-            [is_leaving, is_admitted, is_unbound, is_sole],
+            [is_leaving, is_admitted, is_unbound, is_sole, reads_terms],
             weight,
             entries,
+            terms,
         )| Heartbeat {
             from,
             sent_ns,
@@ -51,6 +77,8 @@ fn heartbeat() -> impl Strategy<Value = Heartbeat> {
             is_sole,
             weight,
             entries,
+            terms,
+            reads_terms,
         },
     )
 }

@@ -16,7 +16,7 @@ fn node(root: &Path, cluster: &str, mode: Mode, key: Option<u8>) -> Channels {
         std::fs::copy(&shared, directory.join(file)).unwrap();
     }
     Channels::new(
-        Arc::new(Codec::new([1; 8], key.map(|key| [key; 32]))),
+        Arc::new(Codec::new(Default::default(), key.map(|key| [key; 32]))),
         Box::leak(NodeTls::new(directory).into()),
     )
 }

@@ -13,6 +13,7 @@ use control::{ControlError, Server};
 
 use super::controld::{ClusterInfo, ClusterInfoError, GroupState, UnfenceError, unfence};
 use super::protocol::ProtocolError;
+use super::reachability::Reachability;
 use super::{DlmService, RETRY_INTERVAL, Running, State};
 
 /// Why an administrative request was refused.
@@ -98,6 +99,7 @@ impl DlmService {
         state.runs += 1;
         let number = state.runs;
         (state.groups, state.was_abandoned) = (groups, false);
+        info.iter().for_each(|info| state.reachability = Reachability::new(info.token, info.consensus));
         let corosync_thread: Option<JoinHandle<()>> =
             self.settings.clone().zip(info).map(|(settings, info)| {
                 let dlm: Arc<Self> = Arc::clone(self);

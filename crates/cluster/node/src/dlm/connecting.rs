@@ -2,7 +2,7 @@
 //!
 //! TLS has a port of its own, because the kernel's DLM and release 0.1.0 take a handshake for a broken peer.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::os::fd::OwnedFd;
@@ -48,6 +48,32 @@ impl DlmService {
         let warn =
             |error: &io::Error| tracing::warn!(%address, %error, "the DLM cannot listen for TLS connections");
         admission::listen(address).inspect_err(warn).ok().map(Arc::new)
+    }
+
+    /// Takes up a changed list of nodes, links or `token` timeout. Open connections stay.
+    pub fn reconfigure(self: &Arc<Self>, addresses: BTreeMap<NodeId, Vec<IpAddr>>, token: Duration) {
+        if self.is_on_corosync() {
+            return;
+        }
+        let own = addresses.get(&self.me).cloned().unwrap_or_default();
+        let mut state = self.state();
+        state.reachability.set_timeouts(token, Duration::ZERO);
+        let before = std::mem::replace(&mut state.addresses, addresses).remove(&self.me).unwrap_or_default();
+        let Some(run) = &mut state.run else { return };
+        let is_gone =
+            |listener: &mut Arc<TcpListener>| listener.local_addr().is_ok_and(|it| !own.contains(&it.ip()));
+        run.listeners.extract_if(.., is_gone).for_each(|listener| admission::stop(&listener));
+        for address in own.iter().filter(|address| !before.contains(address)) {
+            let warn =
+                |error: &io::Error| tracing::warn!(%address, %error, "the DLM cannot listen on a new link");
+            let plain =
+                admission::listen((*address, self.port()).into()).inspect_err(warn).ok().map(Arc::new);
+            for listener in plain.into_iter().chain(self.bind_tls_port(*address)) {
+                run.listeners.push(Arc::clone(&listener));
+                let dlm = Arc::clone(self);
+                std::thread::spawn(move || dlm.listen(&listener));
+            }
+        }
     }
 
     /// Accepts connections from other nodes until the socket is shut down.

@@ -18,7 +18,6 @@ use cluster_format::NodeId;
 use rustix::event::{EventfdFlags, eventfd};
 use units::Instant;
 
-use super::reachability::Reachability;
 use super::{DlmService, RETRY_INTERVAL, State};
 use crate::clock::now;
 use crate::corosync::{self, Cfg, CorosyncError, Quorum, QuorumEvent};
@@ -41,7 +40,6 @@ pub(super) struct GroupState {
     /// that is about to be fenced: it ends a token timeout after Corosync has last answered.
     lease_until: Instant,
     waker: Arc<OwnedFd>,
-    reachability: Reachability,
 }
 
 impl GroupState {
@@ -52,16 +50,11 @@ impl GroupState {
             actions: Vec::new(),
             lease_until: Instant(0),
             waker: Arc::new(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?),
-            reachability: Reachability::new(info.token, info.consensus),
         })
     }
 
     pub(super) fn controld(&self) -> &Controld {
         &self.controld
-    }
-
-    pub(super) fn reachability(&mut self) -> &mut Reachability {
-        &mut self.reachability
     }
 
     pub(super) fn set_shutting_down(&mut self, is_shutting_down: bool) {

@@ -13,7 +13,6 @@ use cluster_format::dlm::{Malformed, PACKET_BYTES_MAX, Packet};
 use logging::LogLimit;
 use tls::{Encryptor, Reader, Stream};
 
-use super::controld::GroupState;
 use super::send_queue::SendQueue;
 use super::{DlmService, RETRY_INTERVAL, State};
 use crate::admission::Ticket;
@@ -31,22 +30,20 @@ const CONNECTIONS_PER_NODE_MAX: usize = 8;
 static MALFORMED_PACKETS: LogLimit = LogLimit::new();
 
 impl DlmService {
-    /// On Corosync, rejects the peers that a recovery or a FIN handshake has long awaited without a connection. Call
+    /// Rejects the peers that a recovery, a request or a FIN handshake has long awaited without a connection. Call
     /// it every `RETRY_INTERVAL`.
     pub(super) fn watch_peers(self: &Arc<Self>, state: &mut State) {
-        if state.groups.is_none() {
-            return;
-        }
+        let (is_on_corosync, may_lock) = (state.groups.is_some(), self.may_lock(state));
         let lockspaces: Vec<LockspaceStatus> = state.manager.status();
         let recovering = lockspaces.iter().filter(|status| status.report.is_started && !status.is_running);
         let is_member = |node: &NodeId| lockspaces.iter().any(|status| status.report.members.contains(node));
         let is_connected = |node: &NodeId| state.connections.values().any(|(peer, _)| peer == node);
         let unconnected: BTreeSet<NodeId> = recovering
             .flat_map(|status| status.report.members.iter().copied())
-            .chain(state.manager.nodes_with_unacked().filter(|node| !is_member(node)))
-            .filter(|node| *node != self.me && !is_connected(node))
+            .chain(state.manager.nodes_with_unacked().filter(|node| !is_on_corosync || !is_member(node)))
+            .filter(|node| may_lock && *node != self.me && !is_connected(node))
             .collect();
-        let Some(peers) = state.groups.as_mut().map(GroupState::reachability) else { return };
+        let peers = &mut state.reachability;
         for node in peers.rejected().into_iter().filter(|node| !is_member(node)) {
             // A FIN that is never answered would keep this node out of all lockspaces. A peer that has acknowledged
             // nothing begins its next session at 0 anyway.
@@ -61,6 +58,15 @@ impl DlmService {
         for node in overdue {
             let tls_failure: Option<String> =
                 state.addresses.get(&node).into_iter().flatten().find_map(|peer| self.tls.failure(peer));
+            if !is_on_corosync {
+                let port = self.port();
+                let why = tls_failure.unwrap_or_else(|| {
+                    format!("its lock manager does not answer on TCP port {port}; check the firewall")
+                });
+                state.reachability.reject(node);
+                self.drive(state, |manager, out| manager.refuse_joins_with(node, &why, out));
+                continue;
+            }
             let why: String = tls_failure.unwrap_or_else(|| format!(
                 "its DLM has not answered on TCP port {} for {timeout_s} s. It probably uses SCTP, which is unsupported; set protocol=tcp in /etc/dlm/dlm.conf on all nodes. Otherwise check the port and the firewall. Stop Corosync on this node before that one unmounts, or its kernel may hang",
                 self.port()
@@ -150,12 +156,10 @@ impl DlmService {
             }
             if !packets.is_empty() {
                 state.understood.insert(number, node);
+                state.reachability.clear(node);
             }
             if is_admitted_now {
                 state.offer_for_sending(number);
-            }
-            if let Some(groups) = state.groups.as_mut().filter(|_| !packets.is_empty()) {
-                groups.reachability().clear(node);
             }
             self.drive(&mut state, |manager, out| {
                 packets.into_iter().for_each(|packet| manager.receive(node, packet, out));
@@ -195,6 +199,6 @@ impl State {
     /// Makes the lockspaces that `node` is a member of refuse a join, or report `why` if this node has joined.
     fn reject_peer(&mut self, node: NodeId, why: &str) {
         self.manager.reject_peer(node, why);
-        self.groups.iter_mut().for_each(|groups| groups.reachability().reject(node));
+        self.reachability.reject(node);
     }
 }

@@ -17,7 +17,7 @@ const MARGIN: Duration = Duration::from_secs(5);
 
 /// How long each awaited peer has been without a connection, and which peers have been rejected.
 ///
-/// Invariant: the timeout outlasts Corosync's detection of a failure, which stops the lockspace. A node that is about
+/// Invariant: the timeout outlasts the membership's detection of a failure, which stops the lockspace. A node that is about
 /// to be fenced is therefore no longer a started lockspace's member when its time is up.
 #[derive(Debug)]
 pub(super) struct Reachability {
@@ -31,6 +31,16 @@ impl Reachability {
     /// `token` and `consensus` are Corosync's timeouts.
     pub(super) fn new(token: Duration, consensus: Duration) -> Self {
         Self { timeout: 2 * (token + consensus) + MARGIN, waited: BTreeMap::new(), rejected: BTreeSet::new() }
+    }
+
+    pub(super) fn set_timeouts(&mut self, token: Duration, consensus: Duration) {
+        self.timeout = Self::new(token, consensus).timeout;
+    }
+
+    /// The peers that have been awaited for longer than a connection takes.
+    pub(super) fn late(&self) -> BTreeSet<NodeId> {
+        let overdue = self.waited.keys().copied().filter(|node| self.rejected.contains(node));
+        overdue.chain(self.nodes_to_probe()).collect()
     }
 
     pub(super) fn timeout(&self) -> Duration {

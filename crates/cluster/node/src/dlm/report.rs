@@ -13,8 +13,26 @@ impl DlmService {
     /// One entry of `lockstep status` for each lockspace, with its counts and links. `name` names a peer.
     pub fn report(&self, name: impl Fn(IpAddr) -> String) -> Vec<Subject> {
         let (mut subjects, links): (Vec<Subject>, Vec<(IpAddr, bool)>) = (self.count(), self.links());
-        subjects.iter_mut().for_each(|subject| self.tls.report(subject, &links, &name));
+        let late = self.late_peers();
+        for subject in &mut subjects {
+            self.tls.report(subject, &links, &name);
+            for peer in late.iter().map(|address| name(*address)) {
+                let reason =
+                    format!("no TCP connection to the lock manager of {peer}, on port {}", self.port());
+                subject.raise_for(&condition::CLUSTER_NODE_UNCONNECTED, &peer, reason);
+            }
+        }
         subjects
+    }
+
+    fn late_peers(&self) -> Vec<IpAddr> {
+        let state = self.state();
+        state
+            .reachability
+            .late()
+            .iter()
+            .filter_map(|node| state.addresses.get(node)?.first().copied())
+            .collect()
     }
 
     fn links(&self) -> Vec<(IpAddr, bool)> {

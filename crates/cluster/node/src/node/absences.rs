@@ -39,6 +39,14 @@ impl Absences {
         self.absent.retain(|node, _| now.iter().all(|member| member.node != *node));
     }
 
+    /// Follows a changed list of nodes, of which these are no members. A new one has never run anything.
+    pub fn reconfigure(&mut self, absent: &[NodeId]) {
+        self.absent.retain(|node, _| absent.contains(node));
+        for node in absent {
+            self.absent.entry(*node).or_insert((unseen(*node).0, AbsenceState::Left));
+        }
+    }
+
     /// Forgets how each node outside the cluster departed. This is needed after an eviction, during which any
     /// of them may have rejoined and been lost again.
     pub fn reset(&mut self) {

@@ -4,11 +4,10 @@ use std::time::Duration;
 
 use cluster_api::membership::{NodeStatus, Reply, Request, Status};
 
-use super::unblocking::Refusal;
 use super::{Node, State};
 use crate::clock::now;
 
-fn reply(result: Result<(), Refusal>) -> Reply {
+fn reply(result: Result<(), impl ToString>) -> Reply {
     result.map_or_else(|why| Reply::Refused(why.to_string()), |()| Reply::Done)
 }
 
@@ -20,14 +19,14 @@ impl Node {
             Request::Fencing(request) => Reply::Fencing(self.handle_fencing_request(request)),
             Request::Fenced(node) => reply(self.confirm_off(node)),
             Request::ExpectVotes(votes) => reply(self.expect_votes(votes)),
-            Request::StayOff => reply(self.promise_to_stay_off()),
+            Request::Reload => reply(self.reload()),
             Request::CancelWaitForAll => reply(self.cancel_wait_for_all()),
         }
     }
 
     pub(super) fn status(&self, state: &State) -> Status {
-        let (settings, now) = (&self.settings, now());
-        let (backend, config) = (&state.backend, settings.config());
+        let (settings, now) = (self.settings(), now());
+        let (backend, rule) = (&state.backend, state.backend.rule());
         let view = backend.view();
         // A lease from an earlier view proves nothing about the nodes outside this one.
         let lease = Some(state.write_lease).filter(|lease| lease.view == view.id);
@@ -39,7 +38,7 @@ impl Node {
                 .addresses
                 .iter()
                 .cloned()
-                .zip(self.links.link_states(node.id, settings.token))
+                .zip(self.links.link_states(node.id, self.token()))
                 .collect(),
             votes: node.votes,
             is_member: view.members.iter().any(|member| member.node == node.id),
@@ -49,7 +48,7 @@ impl Node {
         let sole_votes = backend
             .builtin()
             .filter(|own| own.is_sole() && !own.is_pair())
-            .map(|_| config.votes_of_all(&view.members));
+            .map(|_| rule.votes_of_all(&view.members));
         Status {
             cluster: settings.cluster_name.clone(),
             node: self.id,
@@ -57,8 +56,8 @@ impl Node {
             nodes: nodes.collect(),
             witness_votes: settings.witness.as_ref().map(|witness| witness.votes),
             has_witness: backend.has_witness(now),
-            expected_votes: sole_votes.unwrap_or(config.expected_votes()),
-            quorum: sole_votes.unwrap_or(config.quorum()),
+            expected_votes: sole_votes.unwrap_or(rule.expected_votes()),
+            quorum: sole_votes.unwrap_or(rule.quorum()),
             write_lease_ms: (!left.is_zero()).then_some(left.as_millis() as u64),
             two_node: settings.two_node,
             waits_for_all: settings.waits_for_all,
@@ -66,6 +65,10 @@ impl Node {
             is_waiting_for_all: backend.builtin().is_some_and(|own| !own.is_admitted()),
             is_on_corosync: backend.builtin().is_none(),
             token_ms: settings.token.as_millis().try_into().ok(),
+            tie_breaker: rule.tie_breaking_node(),
+            last_man_standing: settings.standing_window.is_some(),
+            awaits_startup_fencing: self.needs_startup_fencing(&state.options, &state.absences.states()),
+            settings: settings.written.clone(),
             consensus_ms: settings.consensus.as_millis().try_into().ok(),
         }
     }

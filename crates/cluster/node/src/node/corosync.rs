@@ -86,6 +86,9 @@ impl Node {
     }
 
     fn handle_corosync_event(&self, event: CorosyncEvent) {
+        if let CorosyncEvent::ConfigChange { members, .. } = &event {
+            self.learn_nodes(&Vec::from_iter(members.iter().map(|member| member.node)));
+        }
         self.drive(|backend, now, out| {
             if let MembershipBackend::Corosync(membership) = backend {
                 membership.handle(now, event, out);
@@ -103,7 +106,7 @@ impl Node {
         }
         let (mut ring_state, mut waits_since) = (RingState::default(), Some(Instant::now()));
         while !shutdown.load(Relaxed) {
-            corosync::wait(&[group.socket(), quorum.socket()], self.settings.config().heartbeat_interval);
+            corosync::wait(&[group.socket(), quorum.socket()], self.heartbeat_interval());
             // Corosync would queue the group's changes for ever.
             marker.as_ref().map(ProcessGroup::events).transpose()?;
             for callback in group.events()? {

@@ -1,16 +1,21 @@
 //! Excludes a member whose heartbeats arrive, but with which no connection is possible, as after a wrong certificate or
 //! with a filtered port. The coordinator would otherwise wait for its report forever.
 //!
-//! Its heartbeats are then ignored, so it is lost like any silent node. That is done only if a quorum remains.
+//! Its heartbeats are then ignored, so it is lost like any silent node. That is done only if a quorum remains. Otherwise it is
+//! fenced while it is still a member, so that a fence device that fails costs nobody the write lease.
+//!
+//! Nodes that hold a write lease let another one join only after a trial connection.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::PoisonError;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use cluster_format::{Config, NodeId};
+use cluster_engine::Event;
+use cluster_format::{Heartbeat, NodeId, QuorumRule, WITNESS};
 
-use super::Node;
+use super::{Node, State};
 use crate::channel::Channels;
 use crate::clock::now;
 
@@ -20,6 +25,7 @@ const INTERVAL: Duration = Duration::from_millis(500);
 const FAILURES_UNTIL_REPORT: u32 = 4;
 const FAILURES_UNTIL_EXCLUSION: u32 = 12;
 
+#[derive(Default)]
 pub(super) struct Exclusions {
     me: NodeId,
     /// For each node that this one needs and cannot connect to: the number of failures in a row, and the last.
@@ -27,21 +33,47 @@ pub(super) struct Exclusions {
     ignored: BTreeSet<NodeId>,
     /// This node is the sick one. It sends no heartbeats and asks for no vote.
     is_withdrawn: bool,
+    /// The latest heartbeat of each node that waits for a trial connection before it may join.
+    applicants: BTreeMap<NodeId, Heartbeat>,
+    /// The nodes that have passed it in this view.
+    cleared: BTreeSet<NodeId>,
+    /// The nodes that this one has fenced, and not connected to since. Corosync lets them back in as they are.
+    fenced: BTreeSet<NodeId>,
 }
 
 impl Exclusions {
     /// A node that the others do not need stays away until it has connected to itself. If it joined first, it would be
     /// lost and fenced after every start.
-    pub(super) fn new(me: NodeId, config: &Config) -> Self {
-        let is_withdrawn: bool = config.configured_votes() - config.votes_of(me) >= config.quorum();
-        Self { me, failures: BTreeMap::new(), ignored: BTreeSet::new(), is_withdrawn }
+    pub(super) fn new(me: NodeId, rule: &QuorumRule) -> Self {
+        let is_withdrawn =
+            rule.is_quorum(rule.votes.keys().copied().filter(|node| *node != me).chain([WITNESS]));
+        Self { me, is_withdrawn, ..Self::default() }
+    }
+
+    pub(super) fn install_view(&mut self) {
+        self.cleared.clear();
+    }
+
+    pub(super) fn retain(&mut self, is_configured: impl Fn(NodeId) -> bool) {
+        self.ignored.retain(|node| is_configured(*node));
+        self.applicants.retain(|node, _| is_configured(*node));
+    }
+
+    /// The member to fence, because it can be neither reached nor excluded. The coordinator has the first turn.
+    fn victim(&self, members: &[NodeId]) -> Option<NodeId> {
+        let due = FAILURES_UNTIL_EXCLUSION * if members.first() == Some(&self.me) { 1 } else { 3 };
+        let sick: Vec<_> =
+            members.iter().filter_map(|node| Some((*node, self.failures.get(node)?.0))).collect();
+        let [(node, count)] = sick[..] else { return None };
+        let is_open = node != self.me && !self.contains(node) && !self.fenced.contains(&node);
+        (is_open && count.is_multiple_of(due)).then_some(node)
     }
 
     pub(super) fn is_withdrawn(&self) -> bool {
         self.is_withdrawn
     }
 
-    pub(super) fn contains(&self, node: NodeId) -> bool {
+    fn contains(&self, node: NodeId) -> bool {
         self.is_withdrawn || self.ignored.contains(&node)
     }
 
@@ -61,12 +93,11 @@ impl Exclusions {
     }
 
     /// Ignores the members that have failed for long, or else withdraws if the others have quorum. Returns whether it has.
-    fn decide(&mut self, members: &[NodeId], config: &Config, witness_votes: u32) -> bool {
+    fn decide(&mut self, members: &[NodeId], rule: &QuorumRule, has_witness: bool) -> bool {
         let is_due =
             |node| self.failures.get(node).is_some_and(|(count, _)| *count >= FAILURES_UNTIL_EXCLUSION);
-        let has_quorum = |nodes: &[NodeId]| {
-            nodes.iter().map(|node| config.votes_of(*node)).sum::<u32>() + witness_votes >= config.quorum()
-        };
+        let has_quorum =
+            |nodes: &[NodeId]| rule.is_quorum(nodes.iter().copied().chain(has_witness.then_some(WITNESS)));
         let (sick, rest): (Vec<NodeId>, Vec<NodeId>) =
             members.iter().partition(|node| self.failures.contains_key(node));
         let others: Vec<NodeId> = members.iter().copied().filter(|node| *node != self.me).collect();
@@ -85,26 +116,82 @@ impl Exclusions {
 }
 
 impl Node {
+    /// Returns a heartbeat unless it is to be ignored, or must wait for a trial connection.
+    pub(super) fn screen(&self, heartbeat: Heartbeat) -> Option<Heartbeat> {
+        let (mut state, node) = (self.state(), heartbeat.from.node);
+        let is_applicant = node != WITNESS
+            && state.backend.rule().lists(node)
+            && !heartbeat.is_leaving
+            && state.write_lease.until > now()
+            && !state.backend.is_reachable(node)
+            && !state.member_ids().contains(&node)
+            && !state.exclusions.cleared.contains(&node);
+        if state.exclusions.contains(node) || !is_applicant {
+            return (!state.exclusions.contains(node)).then_some(heartbeat);
+        }
+        if state.exclusions.applicants.insert(node, heartbeat).is_none() {
+            self.changed.notify_all();
+        }
+        None
+    }
+
     /// Watches the connections between the coordinator and the members, until the shutdown flag is set.
     pub fn watch_connections(&self, channels: &Channels, shutdown: &AtomicBool) {
         while !shutdown.load(Relaxed) {
-            let probe = |node| Some((node, channels.probe(&self.links.addresses_of(node)).err()?));
-            let failed = self.nodes_to_probe(channels).into_iter().filter_map(probe).collect();
+            let probed = self.nodes_to_probe(channels);
+            let probe = |node: &NodeId| Some((*node, channels.probe(&self.links.addresses_of(*node)).err()?));
+            let failed: BTreeMap<_, _> = probed.iter().filter_map(probe).collect();
+            self.clear_applicants(|node| probed.contains(&node) && !failed.contains_key(&node));
             let mut state = self.state();
+            let (members, rule) = (state.member_ids(), state.backend.rule().clone());
+            let (has_witness, is_builtin) =
+                (state.backend.has_witness(now()), state.backend.builtin().is_some());
+            state.exclusions.fenced.retain(|node| !members.contains(node) || failed.contains_key(node));
             state.exclusions.record(failed);
-            let config: Config = self.settings.config();
-            let members: Vec<NodeId> =
-                state.backend.view().members.iter().map(|member| member.node).collect();
-            let witness_votes = if state.backend.has_witness(now()) { config.witness_votes } else { 0 };
             // Corosync would keep the node a member.
-            if state.backend.builtin().is_some() && state.exclusions.decide(&members, &config, witness_votes)
-            {
+            if is_builtin && state.exclusions.decide(&members, &rule, has_witness) {
                 tracing::error!(
                     "ignoring a node's heartbeats until a TCP connection is possible again; see `lockstep status`"
                 );
             }
+            let may_fence = state.options.is_fencing_enabled
+                && !state.options.is_in_maintenance
+                && state.write_lease.until > now();
+            let victim = state.exclusions.victim(&members).filter(|_| may_fence);
             drop(state);
-            std::thread::sleep(INTERVAL);
+            victim.into_iter().for_each(|node| self.fence_unconnected(node));
+            let all_tried =
+                |state: &mut State| state.exclusions.applicants.keys().all(|node| probed.contains(node));
+            drop(
+                self.changed
+                    .wait_timeout_while(self.state(), INTERVAL, all_tried)
+                    .unwrap_or_else(PoisonError::into_inner),
+            );
+        }
+    }
+
+    fn clear_applicants(&self, has_passed: impl Fn(NodeId) -> bool) {
+        let mut state = self.state();
+        let Exclusions { applicants, cleared, .. } = &mut state.exclusions;
+        let passed: Vec<_> = applicants.extract_if(.., |node, _| has_passed(*node)).collect();
+        applicants.retain(|node, _| self.links.is_heard(*node, self.token()));
+        cleared.extend(passed.iter().map(|(node, _)| *node));
+        drop(state);
+        passed.into_iter().for_each(|(_, heartbeat)| self.handle(Event::Heartbeat(heartbeat)));
+    }
+
+    fn fence_unconnected(&self, node: NodeId) {
+        let Some((_, name)) = self.names().find(|(id, name)| *id == node && self.can_fence(name)) else {
+            return;
+        };
+        tracing::error!(
+            node = name,
+            "fencing a member to which no TCP connection is possible; see `lockstep status`"
+        );
+        let action = self.state().options.fence_action;
+        // A failure is in the fencing history, and the next attempt follows after as many trials.
+        if self.fence_member(&name, action, Duration::ZERO).is_ok() {
+            self.state().exclusions.fenced.insert(node);
         }
     }
 
@@ -112,11 +199,15 @@ impl Node {
         self.state().exclusions.is_withdrawn()
     }
 
-    /// The ignored nodes, and those to which this one lacks a connection that resource management needs.
+    /// The nodes that run but are no members, and those to which this one lacks a connection that resource management needs.
     fn nodes_to_probe(&self, channels: &Channels) -> BTreeSet<NodeId> {
         let state = self.state();
         let (view, mut nodes) = (state.backend.view().clone(), state.exclusions.ignored.clone());
         nodes.extend(state.exclusions.is_withdrawn.then_some(self.id));
+        nodes.extend(state.exclusions.applicants.keys());
+        let is_outside =
+            |node: &NodeId| state.backend.is_reachable(*node) && !state.member_ids().contains(node);
+        nodes.extend(state.backend.rule().votes.keys().copied().filter(is_outside));
         drop(state);
         let coordinator: NodeId = view.id.coordinator.node;
         let needed =
@@ -129,21 +220,15 @@ impl Node {
     }
 }
 
+impl State {
+    fn member_ids(&self) -> Vec<NodeId> {
+        self.backend.view().members.iter().map(|member| member.node).collect()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn config(nodes: u32, witness_votes: u32) -> Config {
-        Config {
-            votes: (1..=nodes).map(|node| (node, 1)).collect(),
-            witness_votes,
-            expected_votes: 0,
-            token: INTERVAL,
-            consensus: INTERVAL,
-            heartbeat_interval: INTERVAL,
-            waits_for_all: false,
-        }
-    }
 
     fn record(exclusions: &mut Exclusions, failed: &[NodeId]) {
         exclusions.record(failed.iter().map(|node| (*node, String::new())).collect());
@@ -162,13 +247,17 @@ mod tests {
             (2, 1, &[1], &[1, 2]),
         ];
         for (nodes, witness_votes, failed, expected) in rows {
-            let (config, members) = (config(nodes, witness_votes), Vec::from_iter(1..=nodes));
+            let (config, members) = (QuorumRule::of_equals(nodes, witness_votes), Vec::from_iter(1..=nodes));
             let mut exclusions = Exclusions::new(1, &config);
             record(&mut exclusions, &[]);
             for round in 1..=FAILURES_UNTIL_EXCLUSION + 1 {
                 record(&mut exclusions, failed);
                 let is_due = round == FAILURES_UNTIL_EXCLUSION && !expected.is_empty();
-                assert_eq!(exclusions.decide(&members, &config, witness_votes), is_due, "{nodes} {failed:?}");
+                assert_eq!(
+                    exclusions.decide(&members, &config, witness_votes > 0),
+                    is_due,
+                    "{nodes} {failed:?}"
+                );
             }
             assert!((1..=nodes).filter(|node| exclusions.contains(*node)).eq(expected.iter().copied()));
             record(&mut exclusions, &[]);
@@ -177,9 +266,23 @@ mod tests {
     }
 
     #[test]
+    fn one_of_two_fences_the_other_only_if_it_reaches_itself_and_the_coordinator_goes_first() {
+        for (me, failed, round) in
+            [(1, vec![2], Some(1)), (2, vec![1], Some(3)), (1, vec![1, 2], None), (1, vec![1], None)]
+        {
+            let mut exclusions = Exclusions::new(me, &QuorumRule::of_equals(2, 0));
+            let first = (1..100).find(|_| {
+                record(&mut exclusions, &failed);
+                exclusions.victim(&[1, 2]) == Some(3 - me)
+            });
+            assert_eq!(first, round.map(|round| round * FAILURES_UNTIL_EXCLUSION));
+        }
+    }
+
+    #[test]
     fn a_node_that_the_others_do_not_need_joins_only_once_it_reaches_itself() {
         for nodes in [1, 2, 3] {
-            let mut exclusions = Exclusions::new(1, &config(nodes, 0));
+            let mut exclusions = Exclusions::new(1, &QuorumRule::of_equals(nodes, 0));
             record(&mut exclusions, &[1]);
             assert_eq!(exclusions.is_withdrawn(), nodes == 3);
         }

@@ -19,7 +19,7 @@ use std::time::Duration;
 use cluster_api::fencing::{Action, Order};
 use cluster_conf::Methods;
 use cluster_format::{Member, NodeId, ViewId};
-use cluster_model::Configuration;
+use cluster_model::{ClusterOptions, Configuration};
 use serde::{Deserialize, Serialize};
 
 use super::absences::UNKNOWN_INCARNATION;
@@ -28,7 +28,7 @@ use crate::channel::Channels;
 use crate::clock::now;
 use crate::membership::MembershipBackend;
 use history::History;
-use peers::{PeerReply, PeerRequest};
+pub(super) use peers::{PeerReply, PeerRequest};
 use runner::Runner;
 
 pub use devices::Devices;
@@ -173,7 +173,7 @@ impl Node {
         state.absences.mark_fenced(member);
         // In a larger cluster the node may restart, and form a quorum with other absent ones.
         let counts_as_off: bool =
-            state.absences.incarnation(member.node) == Some(member) && self.settings.config().is_pair();
+            state.absences.incarnation(member.node) == Some(member) && state.backend.rule().is_pair();
         drop(state);
         self.drive(|backend, now, out| {
             // The node may have rejoined meanwhile. The mark would then excuse its next loss.
@@ -219,12 +219,22 @@ impl Node {
         self.has_methods(name) || self.devices().can_fence(name)
     }
 
+    /// Whether shared storage must wait, because a node that no member has seen can be fenced. Its write lease has
+    /// expired, unless it goes on with too few nodes, after a confirmation or under `last_man_standing`.
+    pub fn needs_startup_fencing(&self, options: &ClusterOptions, absences: &AbsenceStates) -> bool {
+        let is_unseen = |id: &NodeId| absences.get(id).is_some_and(super::AbsenceState::is_unseen);
+        options.is_fencing_enabled
+            && options.fences_unseen_nodes
+            && self.names().any(|(id, name)| is_unseen(&id) && self.can_fence(&name))
+    }
+
     fn devices(&self) -> Arc<Devices> {
         Arc::clone(&self.fencer.devices.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     fn methods(&self, name: &str) -> Methods {
-        let node = self.settings.nodes.iter().find(|node| node.name == name);
+        let settings = self.settings();
+        let node = settings.nodes.iter().find(|node| node.name == name);
         let mut methods = node.map(|node| node.fencing.clone()).unwrap_or_default();
         // `fence_pcmk` is cman's way of delegating to the CIB's devices.
         methods.retain(|method| method.iter().all(|device| device.agent != "fence_pcmk"));

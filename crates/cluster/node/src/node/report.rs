@@ -2,6 +2,8 @@
 
 use cluster_api::membership::{NodeStatus, Status};
 use cluster_cib::Finding;
+use cluster_engine::Mismatch;
+use cluster_format::Member;
 use observe::{EventType, Kind, Subject, condition, metric};
 use support::Risk;
 
@@ -47,7 +49,7 @@ impl Node {
         }
         let absent: Vec<&str> =
             status.nodes.iter().filter(|node| !node.is_member).map(|node| &*node.name).collect();
-        subject.set("unblock_command", unblock_command(&absent, votes, self.needs_promise(state)));
+        subject.set("unblock_command", unblock_command(&absent, votes));
         if !is_quorate {
             subject.raise(&condition::CLUSTER_NO_QUORUM, why_no_lease(&status, state, &absent.join(", ")));
         }
@@ -60,7 +62,9 @@ impl Node {
             && !status.has_witness
             && matches!(state.backend, MembershipBackend::Builtin(_))
         {
-            subject.raise(&condition::CLUSTER_WITNESS_DOWN, "this node does not have the witness's vote");
+            let reason =
+                state.witness_problem.as_deref().unwrap_or("this node does not have the witness's vote");
+            subject.raise(&condition::CLUSTER_WITNESS_DOWN, reason);
         }
         self.check_settings(&mut subject, state);
         subject.measure(&metric::CLUSTER_QUORATE, is_quorate);
@@ -72,7 +76,23 @@ impl Node {
 
     /// Reports the nodes that are running, but cannot take part.
     fn check_peers(&self, subject: &mut Subject, state: &State) {
+        let name_of = |node| self.name(Member { node, incarnation: 0 });
         for (id, name) in self.names() {
+            let name = name.as_str();
+            if let Some(mismatch) = state.backend.builtin().and_then(|own| own.mismatch(now(), id)) {
+                let reason = match mismatch {
+                    Mismatch::Lacks(member) => {
+                        format!("the corosync.conf of {name} lacks the member {}", name_of(member))
+                    }
+                    Mismatch::UnknownTo(member) => {
+                        format!("the member {} does not know {name}", name_of(member))
+                    }
+                    Mismatch::NoQuorum => {
+                        format!("by the corosync.conf of {name}, the running nodes have no quorum")
+                    }
+                };
+                subject.raise_for(&condition::CLUSTER_NODE_REJECTED, name, reason);
+            }
             if let Some(why) = self.links.rejection(id, self.token()) {
                 let reason = format!("the heartbeats of {name} are rejected: {why}");
                 subject.raise_for(&condition::CLUSTER_NODE_REJECTED, name, reason);
@@ -81,6 +101,14 @@ impl Node {
                 let reason = format!("no TCP connection to {name} at {why}");
                 subject.raise_for(&condition::CLUSTER_NODE_UNCONNECTED, name, reason);
             }
+        }
+        for (node, terms) in state.backend.builtin().iter().flat_map(|own| own.differing_nodes()) {
+            let (name, token_ms, votes) =
+                (name_of(node), terms.token.as_millis(), terms.rule.expected_votes());
+            let reason = format!(
+                "{name} has other votes or timeouts: a token of {token_ms} ms, and {votes} expected votes"
+            );
+            subject.raise_for(&condition::CLUSTER_SETTINGS_DIFFER, &name, reason);
         }
         let is_late: bool = state.write_lease.view == state.backend.view().id
             && now().since(state.installed_at) > self.token() * AGREEMENT_TOKENS;
@@ -99,7 +127,7 @@ impl Node {
     fn check_settings(&self, subject: &mut Subject, state: &State) {
         // With the Corosync backend, Corosync itself implements all of corosync.conf.
         for finding in self
-            .settings
+            .settings()
             .unsupported
             .iter()
             .filter(|_| matches!(state.backend, MembershipBackend::Builtin(_)))
@@ -119,17 +147,16 @@ impl Node {
     pub(super) fn report_fenced(&self, name: &str) {
         self.state().fenced_count += 1;
         let mut subject =
-            Subject::new(Kind::Cluster, &self.settings.cluster_name, format!("{name} was fenced"));
+            Subject::new(Kind::Cluster, &self.settings().cluster_name, format!("{name} was fenced"));
         subject.set("node", name);
         observe::emit(EventType::NodeFenced, &subject);
     }
 }
 
 /// The command with which an administrator lets this partition continue.
-fn unblock_command(absent: &[&str], votes: u32, needs_promise: bool) -> String {
+fn unblock_command(absent: &[&str], votes: u32) -> String {
     match absent {
         [] => format!("corosync-quorumtool -e {votes}"),
-        _ if needs_promise => format!("lockstep cluster confirm-off --stay-off {}", absent.join(" ")),
         _ => format!("lockstep cluster confirm-off {}", absent.join(" ")),
     }
 }
@@ -142,6 +169,8 @@ fn why_no_lease(status: &Status, state: &State, absent: &str) -> String {
         "waiting for the members' votes".to_owned()
     } else if status.is_waiting_for_all {
         format!("after its start, this node waits for {absent} (`wait_for_all`)")
+    } else if state.backend.builtin().is_some_and(|own| own.differing_nodes().next().is_some()) {
+        format!("the nodes' settings differ, and by some of them {absent} may have a quorum")
     } else if state.unsaved_view.is_some() {
         format!("this node cannot save the membership, and {absent} may still be running")
     } else {
@@ -159,6 +188,7 @@ fn check_node(subject: &mut Subject, node: &NodeStatus, state: &State) {
     }
     if !node.is_member {
         let reason_text = match times.gone_s {
+            _ if node.is_reachable => "is running, but is no member",
             0 => "has not joined",
             gone_s if times.fenced_s >= gone_s => "was fenced",
             gone_s if times.lost_s == gone_s => "stopped answering",

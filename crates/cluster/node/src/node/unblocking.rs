@@ -15,8 +15,6 @@ use super::{AbsenceState, FencingError, Node, State};
 #[derive(Default)]
 pub(super) struct Unblocking {
     off: BTreeSet<NodeId>,
-    /// The administrator will start them only where they can reach this view.
-    stay_off: bool,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -35,10 +33,6 @@ pub(super) enum Refusal {
     HasQuorum(u32),
     #[error("{expected} expected votes would not give this partition quorum: it has {votes}")]
     TooMany { expected: u32, votes: u32 },
-    #[error(
-        "the absent nodes could restart and write before they fence this one; see `lockstep cluster confirm-off --help`"
-    )]
-    MayRestart,
     #[error("cannot fence {0}: {1}. Turn it off yourself, and run `lockstep cluster confirm-off {0}`")]
     NotFenced(String, FencingError),
 }
@@ -84,9 +78,6 @@ impl Node {
             return Err(Refusal::TooMany { expected, votes: status.total_votes() });
         }
         let absent = || status.nodes.iter().filter(|node| !node.is_member);
-        if absent().next().is_some() && self.needs_promise(&state) {
-            return Err(Refusal::MayRestart);
-        }
         let (fences, absences) = (state.options.is_fencing_enabled, state.absences.states());
         drop(state);
         absent().try_for_each(|node| self.require_silence(node.id))?;
@@ -101,24 +92,6 @@ impl Node {
         }
         self.continue_if_others_are_off();
         Ok(())
-    }
-
-    pub(super) fn promise_to_stay_off(&self) -> Result<(), Refusal> {
-        self.state().backend.builtin().ok_or(Refusal::OnCorosync)?;
-        self.state().unblocking.stay_off = true;
-        self.continue_if_others_are_off();
-        Ok(())
-    }
-
-    /// Whether absent nodes could restart and get a write lease, where Pacemaker would make them fence this node first.
-    pub(super) fn needs_promise(&self, state: &State) -> bool {
-        let config = self.settings.config();
-        let absent_votes: u32 =
-            config.configured_votes() - config.votes_of_all(&state.backend.view().members);
-        absent_votes >= config.quorum()
-            && !config.waits_for_all
-            && state.options.is_fencing_enabled
-            && self.can_fence(self.own_name())
     }
 
     pub(super) fn cancel_wait_for_all(&self) -> Result<(), Refusal> {
@@ -139,10 +112,8 @@ impl Node {
     }
 
     fn continue_if_others_are_off(&self) {
-        let are_off = |state: &State| {
-            state.absences.states().keys().all(|node| state.unblocking.off.contains(node))
-                && (state.unblocking.stay_off || !self.needs_promise(state))
-        };
+        let are_off =
+            |state: &State| state.absences.states().keys().all(|node| state.unblocking.off.contains(node));
         self.handle_if(are_off, MembershipEvent::OthersOff);
     }
 }

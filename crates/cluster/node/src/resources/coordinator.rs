@@ -134,7 +134,8 @@ impl Coordinator {
 
     fn id_of(&self, name: &str) -> u32 {
         let found = self.node.names().find(|(_, known)| *known == name);
-        found.expect("members are configured").0
+        // A member of Corosync that is not configured here goes by its id.
+        found.map(|(id, _)| id).or_else(|| name.parse().ok()).unwrap_or_default()
     }
 }
 
@@ -271,10 +272,11 @@ impl Term<'_> {
             return;
         }
         let has_lease: bool = self.membership.has_write_lease && self.membership.is_agreed;
-        if has_lease {
+        let configuration = self.synchronize_cib();
+        if has_lease && !self.awaits_startup_fencing(configuration.as_deref()) {
             self.update_lockspaces();
         }
-        let Some(configuration) = self.synchronize_cib() else { return };
+        let Some(configuration) = configuration else { return };
         let has_quorum: bool =
             has_lease || !configuration.options.is_fencing_enabled && self.awaits_fencing();
         self.is_acting = has_quorum || self.acts_without_quorum(&configuration);
@@ -351,11 +353,17 @@ impl Term<'_> {
     /// Enters the members that the CIB does not list, as Pacemaker does. Returns whether there were any.
     fn add_members(&self, cib: &mut Element) -> bool {
         let mut is_changed: bool = false;
-        for (id, name) in self.coordinator.node.names().filter(|(_, name)| self.followers.contains_key(*name))
+        for (id, name) in self.coordinator.node.names().filter(|(_, name)| self.followers.contains_key(name))
         {
             let nodes: &mut Element = cib.child_mut("configuration").child_mut("nodes");
-            if !nodes.all("node").any(|node| node.get("uname") == Some(name)) {
-                nodes.children.push(Element::new("node").with("id", id.to_string()).with("uname", name));
+            if !nodes.all("node").any(|node| node.get("uname") == Some(&name)) {
+                // The node may have replaced another under the same id.
+                match nodes.children.iter_mut().find(|node| node.id() == id.to_string()) {
+                    Some(replaced) => replaced.set("uname", name),
+                    None => nodes
+                        .children
+                        .push(Element::new("node").with("id", id.to_string()).with("uname", name)),
+                }
                 is_changed = true;
             }
         }

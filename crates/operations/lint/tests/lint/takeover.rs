@@ -82,7 +82,7 @@ fn what_is_not_served_is_a_note_and_refuses_a_takeover() {
     for (file, old, new, product, reason) in [
         ("drbd.conf", "handlers", "options { quorum majority; } handlers", "drbd", "quorum"),
         ("drbd.conf", "handlers", "net { rr-conflict retry-connect; } handlers", "drbd", "rr-conflict"),
-        ("corosync.conf", "two_node: 1", "auto_tie_breaker: 1", "cluster", "auto_tie_breaker"),
+        ("corosync.conf", "two_node: 1", "allow_downscale: 1", "cluster", "allow_downscale"),
         ("corosync.conf", " nodeid: 2\n", "", "cluster", "without nodeid"),
         ("corosync.conf", "nodelist", "nodes", "cluster", "no nodelist"),
     ] {
@@ -170,7 +170,7 @@ fn what_needs_no_kernel_dlm_does_not_keep_the_lock_manager_from_being_replaced()
         "primitive lv LVM-activate params vgname=vg vg_access_mode=system_id\nprimitive md Raid1\n";
     assert_eq!(refused_beside(exclusive, &[]), [""; 0]);
     // Corosync stays, and with it the settings that Lockstep's cluster daemon lacks.
-    let corosync = CLUSTER.replace("two_node: 1", "auto_tie_breaker: 1");
+    let corosync = CLUSTER.replace("two_node: 1", "allow_downscale: 1");
     assert_eq!(refused_beside("", &[("etc/corosync/corosync.conf", &corosync)]), [""; 0]);
 }
 

@@ -4,6 +4,7 @@
 //! The kernel numbers a session's packets from 0, and keeps the session until a FIN handshake or until the
 //! peer leaves the cluster, whether or not the two share a lockspace.
 
+use cluster_api::dlm::admin::LockspaceReport;
 use cluster_api::dlm::{ClientEvent, FileRange, PlockOp};
 use cluster_format::NodeId;
 
@@ -48,6 +49,16 @@ impl Manager {
     pub fn reject_peer(&mut self, node: NodeId, why: &str) {
         for entry in self.lockspaces.values_mut().filter(|entry| entry.lockspace.members().contains(&node)) {
             entry.group.peer_error = Some(format!("node {node}: {why}"));
+        }
+    }
+
+    /// Gives up the joins that wait for `node`, so that the lockspaces' other members go on without this one.
+    pub fn refuse_joins_with(&mut self, node: NodeId, why: &str, out: &mut Vec<Output>) {
+        let is_joining = |report: &LockspaceReport| {
+            report.last_running_members.is_empty() && report.members.contains(&node)
+        };
+        for (name, _) in self.reports().into_iter().filter(|(_, report)| is_joining(report)) {
+            self.refuse(&name, &format!("node {node}: {why}"), out);
         }
     }
 

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::operation::{Step, StepResult};
 use super::{FencingError, POLL_INTERVAL};
 use crate::channel::{Channel, ChannelSender, Channels};
-use crate::node::Node;
+use crate::node::{Node, reload};
 use crate::resources::CoordinatorMessage;
 
 /// The first and only message on a connection between fencers.
@@ -39,6 +39,7 @@ pub enum PeerRequest {
     },
     History,
     CleanUp(Option<String>),
+    Reload(reload::Step),
 }
 
 #[derive(Debug, Deserialize, Serialize)]
@@ -47,6 +48,7 @@ pub enum PeerReply {
     Executed(StepResult),
     Directed(Result<(), FencingError>),
     History(Vec<Event>),
+    Reloaded(reload::StepResult),
     Done,
 }
 
@@ -84,12 +86,12 @@ fn exchange(addresses: &[SocketAddr], channels: &Arc<Channels>, message: FencerM
 }
 
 impl Node {
-    pub(super) fn members(&self) -> Vec<Member> {
+    pub(in crate::node) fn members(&self) -> Vec<Member> {
         self.state().backend.view().members.clone()
     }
 
     /// Does not wait for the peer.
-    pub(super) fn send(&self, peer: Member, request: PeerRequest) -> PendingReply {
+    pub(in crate::node) fn send(&self, peer: Member, request: PeerRequest) -> PendingReply {
         let own: Member =
             self.members().into_iter().find(|member| member.node == self.id).unwrap_or_default();
         let message: FencerMessage = FencerMessage { from: (own.node, own.incarnation), request };
@@ -100,7 +102,7 @@ impl Node {
     }
 
     /// `None` if the peer does not answer, or leaves the view first.
-    pub(super) fn receive(&self, PendingReply(peer, answered): PendingReply) -> Option<PeerReply> {
+    pub(in crate::node) fn receive(&self, PendingReply(peer, answered): PendingReply) -> Option<PeerReply> {
         loop {
             match answered.recv_timeout(POLL_INTERVAL) {
                 Err(RecvTimeoutError::Timeout) if self.members().contains(&peer) => {}
@@ -131,6 +133,7 @@ impl Node {
                 self.take_event(event, fenced.map(|(node, incarnation)| Member { node, incarnation }));
                 PeerReply::Done
             }
+            PeerRequest::Reload(step) => PeerReply::Reloaded(self.take_reload_step(step)),
             PeerRequest::History => PeerReply::History(self.state().fencing.history.events().to_vec()),
             PeerRequest::CleanUp(target) => {
                 self.state().fencing.history.clean_up(target.as_deref());

@@ -9,7 +9,7 @@ use cluster_manager_api::{Level, Report};
 use cluster_model::{Attributes, Configuration, NoQuorumPolicy, Takeover};
 
 use super::Term;
-use crate::node::AbsenceState;
+use crate::node::{AbsenceState, AbsenceStates};
 use crate::resources::message::{Absent, CoordinatorMessage};
 
 /// What the coordinator has concluded in its view.
@@ -44,18 +44,19 @@ impl Term<'_> {
         if self.is_acting && !states.is_empty() {
             self.verdict.accounted.observe(configuration, members);
         }
+        let awaits_startup_fencing = self.awaits_startup_fencing(Some(configuration));
         let situation: Situation<'_> = Situation {
             configuration,
             absences: &states,
             node_count: self.coordinator.node.names().count(),
             has_evicted_member: self.followers.values().any(|follower| follower.is_evicted),
-            has_write_lease: self.membership.has_write_lease,
+            has_write_lease: self.membership.has_write_lease && !awaits_startup_fencing,
         };
         let holds: Holds = Holds::new(&situation, &self.verdict.accounted);
         let is_needed: bool = if self.membership.is_cut_off {
             self.is_acting && would_gain_without_quorum(configuration, &holds)
         } else {
-            holds.affects_resources() || self.membership.waits_for_fencing
+            holds.affects_resources() || self.membership.waits_for_fencing || awaits_startup_fencing
         };
         let awaited: BTreeSet<String> =
             holds.unclean().iter().filter(|_| self.membership.may_fence && is_needed).cloned().collect();
@@ -99,15 +100,28 @@ impl Term<'_> {
         configuration.node_attributes(member, &published.collect(), false)
     }
 
+    /// Without a configuration that all members have, it is not known yet which nodes can be fenced.
+    pub(super) fn awaits_startup_fencing(&self, configuration: Option<&Configuration>) -> bool {
+        let states =
+            self.pooled_states(false).into_iter().map(|(name, state)| (self.coordinator.id_of(&name), state));
+        let states: AbsenceStates = states.collect();
+        match configuration {
+            Some(configuration) => {
+                self.coordinator.node.needs_startup_fencing(&configuration.options, &states)
+            }
+            None => states.values().any(AbsenceState::is_unseen),
+        }
+    }
+
     fn pooled_states(&self, is_in_maintenance: bool) -> BTreeMap<String, AbsenceState> {
         let least: AbsenceState =
             if is_in_maintenance { AbsenceState::UnseenInMaintenance } else { AbsenceState::Unseen };
         let best = |node: NodeId| {
             let known = self.followers.values().filter_map(|follower| follower.absences.as_ref()?.get(&node));
-            known.fold(&least, Ord::max).clone()
+            known.chain(self.membership.absence_states.get(&node)).fold(&least, Ord::max).clone()
         };
-        let absent = self.coordinator.node.names().filter(|(_, name)| !self.followers.contains_key(*name));
-        absent.map(|(node, name)| (name.to_owned(), best(node))).collect()
+        let absent = self.coordinator.node.names().filter(|(_, name)| !self.followers.contains_key(name));
+        absent.map(|(node, name)| (name, best(node))).collect()
     }
 
     /// Tells active clone instances, once, that those on the absent nodes are gone. Pacemaker does this after it has
@@ -126,8 +140,8 @@ impl Term<'_> {
             configuration.primitives().filter(|own| own.options.notifies && !waiting.contains(&*own.id));
         let due: Vec<&String> =
             notifying.map(|own| &own.id).filter(|id| self.verdict.notified.insert((*id).clone())).collect();
-        let absent = self.coordinator.node.names().filter(|(_, name)| !self.followers.contains_key(*name));
-        let absent: Vec<&str> = absent.map(|(_, name)| name).collect();
+        let absent = self.coordinator.node.names().filter(|(_, name)| !self.followers.contains_key(name));
+        let absent: Vec<String> = absent.map(|(_, name)| name).collect();
         for (name, follower) in &mut self.followers {
             let instances = self.controller.latest(name).into_iter().flat_map(|latest| &latest.report);
             let active = instances.filter(|(id, own)| {
@@ -136,7 +150,7 @@ impl Term<'_> {
             for ((resource, _), node) in
                 active.flat_map(|instance| absent.iter().map(move |node| (instance, node)))
             {
-                let (resource, node): (String, String) = (resource.clone(), (*node).to_owned());
+                let (resource, node): (String, String) = (resource.clone(), node.clone());
                 follower.send(&CoordinatorMessage::PeerChanged { resource, node, is_up: false });
             }
         }

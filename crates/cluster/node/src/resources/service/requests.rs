@@ -84,7 +84,7 @@ impl ResourceService {
         Status {
             cib: state.cib.text().to_owned(),
             reports: BTreeMap::from([(self.node.own_name().to_owned(), state.executor.report())]),
-            nodes: self.node.names().map(|(_, name)| name.to_owned()).collect(),
+            nodes: self.node.names().map(|(_, name)| name).collect(),
             ..Status::default()
         }
     }

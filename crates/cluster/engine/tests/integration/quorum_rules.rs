@@ -1,0 +1,89 @@
+//! Tie breakers, `last_man_standing`, and members whose settings differ.
+
+use cluster_engine::{Config, Event, Mismatch};
+use cluster_format::{QuorumRule, TieBreaker};
+
+use crate::perfect_cluster::{Cluster, TOKEN, config};
+
+fn with_tie_breaker(size: u32, tie_breaker: Option<TieBreaker>) -> Config {
+    Config { rule: QuorumRule { tie_breaker, ..config(size).rule }, ..config(size) }
+}
+
+#[test]
+fn a_half_has_quorum_only_with_the_tie_breaker() {
+    let rows = [
+        (None, 0),
+        (Some(TieBreaker::Lowest), 2),
+        (Some(TieBreaker::Highest), 0),
+        (Some(TieBreaker::Node(3)), 2),
+    ];
+    for (tie_breaker, writers) in rows {
+        let mut cluster = Cluster::with(with_tie_breaker(4, tie_breaker), &[1, 3]);
+        assert_eq!((cluster.writers().len(), cluster.nodes[&1].0.may_fence()), (writers, writers > 0));
+    }
+}
+
+#[test]
+fn lost_nodes_stop_counting_after_the_window_and_count_again_when_they_return() {
+    for (standing_window, last) in [(None, 3), (Some(TOKEN * 100), 3), (Some(TOKEN), 1)] {
+        let config = Config { standing_window, ..with_tie_breaker(5, Some(TieBreaker::Lowest)) };
+        let mut cluster = Cluster::with(config, &[1, 2, 3, 4, 5]);
+        for size in (1..=5).rev() {
+            assert_eq!(cluster.writers().len() as u32, if size >= last { size } else { 0 });
+            cluster.nodes.retain(|node, _| *node < size.max(2));
+        }
+        if last == 1 {
+            [4, 5].into_iter().for_each(|node| cluster.start(node));
+            assert_eq!((cluster.writers(), cluster.nodes[&5].0.rule().expected_votes()), (vec![1, 4, 5], 3));
+            cluster.nodes.retain(|node, _| *node == 1);
+            assert!(cluster.writers().is_empty());
+        }
+    }
+}
+
+#[test]
+fn a_pair_grows_without_a_new_view_and_admits_the_third_once_both_know_it() {
+    let mut cluster = Cluster::with(config(2), &[1, 2]);
+    assert_eq!(cluster.writers(), [1, 2]);
+    let view = cluster.nodes[&1].0.view().id;
+    cluster.config = Config { token: TOKEN * 2, ..config(3) };
+    cluster.handle(1, Event::Reconfigure(cluster.config.clone()));
+    cluster.start(3);
+    assert_eq!((cluster.writers(), cluster.nodes[&1].0.view().id), (vec![1, 2], view));
+    assert_eq!(cluster.nodes[&1].0.mismatch(cluster.now, 3), Some(Mismatch::UnknownTo(2)));
+    assert_eq!(cluster.nodes[&2].0.longest_token(), TOKEN * 2);
+    cluster.handle(2, Event::Reconfigure(cluster.config.clone()));
+    assert_eq!(cluster.writers(), [1, 2, 3]);
+    cluster.nodes.remove(&1);
+    assert_eq!(cluster.writers(), [2, 3]);
+}
+
+#[test]
+fn a_lost_node_with_the_old_settings_must_be_fenced_if_it_could_go_on_by_them() {
+    let mut cluster = Cluster::with(config(2), &[1, 2]);
+    assert_eq!(cluster.writers(), [1, 2]);
+    cluster.config = config(3);
+    cluster.handle(1, Event::Reconfigure(config(3)));
+    let lost = cluster.nodes.remove(&2).unwrap().0.me();
+    assert!(cluster.writers().is_empty());
+    cluster.start(3);
+    assert!(!cluster.writers().contains(&1) && cluster.nodes[&1].0.may_fence());
+    cluster.handle(1, Event::Fenced(lost));
+    assert_eq!(cluster.writers(), [1, 3]);
+}
+
+#[test]
+fn a_node_whose_settings_would_cost_the_quorum_stays_out() {
+    let lacking =
+        Config { rule: QuorumRule { votes: [(1, 1), (3, 1), (4, 1)].into(), ..config(3).rule }, ..config(3) };
+    for (wrong, why) in [(config(7), Mismatch::NoQuorum), (lacking, Mismatch::Lacks(2))] {
+        let mut cluster = Cluster::with(config(3), &[1, 2]);
+        assert_eq!(cluster.writers(), [1, 2]);
+        cluster.config = wrong;
+        cluster.start(3);
+        assert_eq!(
+            (cluster.writers(), cluster.nodes[&1].0.mismatch(cluster.now, 3)),
+            (vec![1, 2], Some(why))
+        );
+    }
+}

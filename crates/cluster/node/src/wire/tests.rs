@@ -1,0 +1,64 @@
+use std::time::Duration;
+
+use cluster_format::Config;
+
+use super::*;
+
+fn codec(settings: u8, name: u8, key: Option<u8>) -> Codec {
+    Codec::new(Digests { settings: [settings; 8], name: [name; 8] }, key.map(|key| [key; 32]))
+}
+
+fn heartbeat() -> Heartbeat {
+    let terms = Config { token: Duration::from_secs(1), ..Config::default() }.terms();
+    Heartbeat { sent_ns: 7, terms: Some(terms.into()), reads_terms: true, ..Heartbeat::default() }
+}
+
+#[test]
+fn decoding_needs_the_same_key_and_cluster_name() {
+    let (ours, plain) = (codec(1, 9, Some(1)), codec(1, 9, None));
+    let sealed = ours.encode_heartbeat(&heartbeat(), true);
+    assert_eq!(codec(2, 9, Some(1)).decode_heartbeat(&sealed), Ok(heartbeat()));
+    assert_eq!(codec(1, 9, Some(2)).decode_heartbeat(&sealed), Err(DecodeError::Key));
+    assert_eq!(codec(1, 8, Some(1)).decode_heartbeat(&sealed), Err(DecodeError::ClusterName(0)));
+    assert_eq!(plain.decode_heartbeat(&sealed), Err(DecodeError::Encrypted));
+    assert_eq!(
+        ours.decode_heartbeat(&plain.encode_heartbeat(&heartbeat(), true)),
+        Err(DecodeError::Unencrypted)
+    );
+    assert_eq!(plain.decode_heartbeat(&plain.encode_heartbeat(&heartbeat(), true)), Ok(heartbeat()));
+    for at in 0..sealed.len() {
+        assert!(ours.decode_heartbeat(&sealed[..at]).is_err());
+        let mut changed = sealed.clone();
+        changed[at] ^= 1;
+        assert!(ours.decode_heartbeat(&changed).is_err(), "byte {at}");
+    }
+}
+
+#[test]
+fn only_an_earlier_release_with_the_same_settings_may_leave_out_its_terms() {
+    let (ours, earlier) = (codec(1, 9, Some(1)), Heartbeat::default());
+    let sealed = ours.encode_heartbeat(&earlier, false);
+    assert_eq!(ours.decode_heartbeat(&sealed), Ok(earlier));
+    assert_eq!(reader_of_terms(&ours.decode_heartbeat(&sealed)), None);
+    assert_eq!(codec(2, 9, Some(1)).decode_heartbeat(&sealed), Err(DecodeError::Configuration));
+    let first = ours.decode_heartbeat(&ours.encode_heartbeat(&heartbeat(), false));
+    assert_eq!((reader_of_terms(&first), first), (Some(0), Err(DecodeError::NoTerms(0))));
+}
+
+#[test]
+fn two_machines_understand_each_other_at_every_step_of_a_change_of_key() {
+    for (old, new) in [(Some(1), Some(2)), (None, Some(2)), (Some(1), None)] {
+        let (a, b, stale) = (codec(1, 9, old), codec(1, 9, old), codec(1, 9, old));
+        let hears = |to: &Codec, from: &Codec| to.unseal(&[], &from.seal(&[], b"x")).is_ok();
+        let key = new.map(|key| [key; 32]);
+        let steps: [&dyn Fn(&Codec); 3] =
+            [&|it| assert!(it.tolerate(key)), &|it| it.switch(Digests::default(), key), &|it| {
+                it.stop_tolerating(|_| true)
+            }];
+        for (step, machine) in steps.iter().flat_map(|step| [(step, &a), (step, &b)]) {
+            step(machine);
+            assert!(hears(&a, &b) && hears(&b, &a));
+        }
+        assert!(!hears(&a, &stale) && a.has_key() == new.is_some());
+    }
+}
