@@ -17,6 +17,10 @@ pub enum Request {
     CancelWaitForAll,
     /// All members are to read corosync.conf and the key again.
     Reload,
+    /// The daemon is to execute the installed binary, which reads its state up to this version. Success closes the connection.
+    Upgrade {
+        reads_format: u32,
+    },
 }
 
 /// The cluster daemon's reply to a [`Request`].
@@ -77,6 +81,9 @@ pub struct Status {
     pub tie_breaker: Option<u32>,
     #[serde(default)]
     pub last_man_standing: bool,
+    /// Changes when the daemon is restarted or upgraded.
+    #[serde(default)]
+    pub daemon_id: Option<u64>,
     /// Shared storage waits until a node is fenced that no member has seen.
     #[serde(default)]
     pub awaits_startup_fencing: bool,

@@ -280,6 +280,24 @@ impl Settings {
         }
     }
 
+    /// Whether a daemon would count the same votes, over the same links.
+    pub fn has_same_effect(&self, other: &Self) -> bool {
+        let node = |node: &Node| (node.name.clone(), node.addresses.clone());
+        let rest = |it: &Self| {
+            let witness = it.witness.as_ref().map(|witness| witness.location.clone());
+            (
+                it.digest(),
+                it.tie_breaker,
+                it.standing_window,
+                it.port,
+                it.ip_version,
+                it.watchdog.clone(),
+                witness,
+            )
+        };
+        self.nodes.iter().map(node).eq(other.nodes.iter().map(node)) && rest(self) == rest(other)
+    }
+
     /// A hash of the cluster's name, which must be the same on all nodes.
     pub fn name_digest(&self) -> [u8; 8] {
         let hash = Sha256::digest(&self.cluster_name);

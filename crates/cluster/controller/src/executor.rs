@@ -4,6 +4,7 @@ mod attributes;
 mod ledger;
 mod monitors;
 mod resource;
+mod snapshot;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,6 +19,7 @@ use crate::{Time, primitive_id};
 pub use attributes::AttributeError;
 use attributes::AttributeStore;
 use resource::{Context, LocalResource};
+pub use snapshot::ExecutorSnapshot;
 
 /// Work for the caller, which passes its result back.
 #[derive(Clone, Debug)]

@@ -18,7 +18,7 @@ pub mod management;
 mod task;
 
 pub use controller::{Controller, MemberReport, Order};
-pub use executor::{AttributeError, Completion, Executor, Job};
+pub use executor::{AttributeError, Completion, Executor, ExecutorSnapshot, Job};
 pub use halt::{Extent, Halt, kept_without_quorum};
 pub use holds::{AbsenceState, Accounted, Holds, Limit, Situation, left_running, limits};
 pub use task::{Origin, Task, Ticket};

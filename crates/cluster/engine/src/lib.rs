@@ -32,5 +32,5 @@ mod witness;
 pub use cluster_format::{Config, WITNESS};
 pub use disk_lease::DiskLease;
 pub use known_terms::Mismatch;
-pub use membership::{Action, Event, Membership, View, WriteLease};
+pub use membership::{Action, Checkpoint, Event, Membership, View, WriteLease};
 pub use witness::Witness;

@@ -1,6 +1,8 @@
 //! The membership state machine of one node: which peers it reaches, which view it is in, and whose votes it
 //! holds.
 
+mod checkpoint;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,6 +16,7 @@ use units::Instant;
 use crate::known_terms::{KnownTerms, Mismatch};
 use crate::partitions::partition_of;
 use crate::vote_leases::VoteLeases;
+pub use checkpoint::Checkpoint;
 
 /// The number of view ids that a node remembers: enough for any that a peer may still mention.
 const KNOWN_VIEWS_MAX: usize = 1000;
@@ -21,6 +24,9 @@ const KNOWN_VIEWS_MAX: usize = 1000;
 /// The number of `consensus` timeouts after which this node again proposes a view with a peer that it had
 /// given up on. Without this retry, two nodes that gave up on each other would never merge.
 const RETRY_CONSENSUS_PERIODS: u32 = 8;
+
+/// How long a node that has announced a pause may be silent, if its token timeout is shorter.
+const PAUSE: Duration = Duration::from_secs(10);
 
 /// An input to [`Membership::handle`].
 #[derive(Clone, Debug)]
@@ -35,6 +41,8 @@ pub enum Event {
     Admit,
     /// The settings have changed. They list all members, and the nodes that they no longer list are off.
     Reconfigure(Config),
+    /// This node is about to hand over to another daemon, or no longer.
+    Pause(bool),
     /// This node is shutting down cleanly and has stopped writing.
     Leave,
     /// This value of [`Membership::last_write_view`] is now durable, so it will survive a restart.
@@ -112,6 +120,7 @@ pub struct Membership {
     /// or a quorum votes again.
     is_sole: bool,
     is_leaving: bool,
+    pausing_since: Option<Instant>,
     peers: BTreeMap<NodeId, Peer>,
     /// The nodes that were fenced or left cleanly, each with the incarnation (daemon run) that ended.
     gone: BTreeMap<NodeId, Member>,
@@ -173,6 +182,7 @@ impl Membership {
             is_admitted: !(config.waits_for_all || config.rule.is_pair()),
             is_sole: false,
             is_leaving: false,
+            pausing_since: None,
             peers: BTreeMap::new(),
             gone: BTreeMap::new(),
             last_incarnations: BTreeMap::new(),
@@ -207,9 +217,9 @@ impl Membership {
         &self.terms.own().rule
     }
 
-    /// The longest token timeout of a member. Votes may bind them for that long.
+    /// The longest token timeout of a member. Votes may bind them, or be missing, for that long.
     pub fn longest_token(&self) -> Duration {
-        self.terms.longest_token(&self.view.members)
+        self.member_heartbeats().map(pause).fold(self.terms.longest_token(&self.view.members), Duration::max)
     }
 
     /// The members, and the former members that may still be running, whose settings differ from this node's.
@@ -356,6 +366,7 @@ impl Membership {
             Event::OthersOff => (self.is_sole, self.is_admitted) = (true, true),
             Event::Admit => self.is_admitted = true,
             Event::Reconfigure(config) => self.reconfigure(now, config),
+            Event::Pause(is_pausing) => self.pausing_since = is_pausing.then_some(now),
             Event::Leave => self.is_leaving = true,
             Event::Persisted(view) => self.write_history = self.write_history.with(view),
             Event::Timeout => {}
@@ -489,7 +500,7 @@ impl Membership {
             granted_ns = Some(heartbeat.sent_ns);
         }
         let refuses_since = before.and_then(|before| before.refuses_since);
-        let expires_at = now + self.config.token.max(self.terms.of(&heartbeat).token);
+        let expires_at = now + self.config.token.max(self.terms.of(&heartbeat).token).max(pause(&heartbeat));
         self.peers
             .insert(from.node, Peer { expires_at, heartbeat, refuses_since, is_kept_out: false, granted_ns });
     }
@@ -764,6 +775,7 @@ impl Membership {
             entries: entries.0,
             terms: Some(Arc::clone(self.terms.own())),
             reads_terms: true,
+            is_pausing: self.pausing_since.is_some(),
         }
     }
 }
@@ -780,6 +792,10 @@ impl PeerEntries {
         });
         &mut self.0[at]
     }
+}
+
+fn pause(heartbeat: &Heartbeat) -> Duration {
+    if heartbeat.is_pausing { PAUSE } else { Duration::ZERO }
 }
 
 fn without_votes(entries: &[PeerEntry]) -> Vec<PeerEntry> {

@@ -32,6 +32,10 @@ impl VoteLeases {
         self.until.remove(&gone);
     }
 
+    pub fn last_expiry(&self) -> Instant {
+        self.until.values().copied().max().unwrap_or_default()
+    }
+
     /// When the next unexpired vote expires.
     pub fn next_expiry(&self, now: Instant) -> Option<Instant> {
         self.until.values().copied().filter(|until| *until > now).min()

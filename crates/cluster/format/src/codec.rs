@@ -82,6 +82,7 @@ const IS_UNBOUND: u32 = 8;
 const IS_SOLE: u32 = 16;
 const READS_TERMS: u32 = 32;
 const HAS_TERMS: u32 = 64;
+const IS_PAUSING: u32 = 128;
 
 #[derive(FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned)]
 #[repr(C)]
@@ -146,6 +147,7 @@ impl Heartbeat {
                 (self.is_unbound, IS_UNBOUND),
                 (self.is_sole, IS_SOLE),
                 (self.reads_terms, READS_TERMS),
+                (self.is_pausing, IS_PAUSING),
                 (self.terms.is_some(), HAS_TERMS),
             ]),
             weight: self.weight.into(),
@@ -225,6 +227,7 @@ impl Heartbeat {
             entries,
             terms: terms.transpose()?,
             reads_terms: has_flag(READS_TERMS),
+            is_pausing: has_flag(IS_PAUSING),
         })
     }
 }

@@ -38,6 +38,8 @@ pub struct Heartbeat {
     pub terms: Option<Arc<Terms>>,
     /// The sender is a later release than those.
     pub reads_terms: bool,
+    /// The sender's daemon is about to be replaced, so a longer silence is no loss.
+    pub is_pausing: bool,
 }
 
 /// What the sender of a heartbeat knows about one member, which may be the sender itself.

@@ -12,7 +12,7 @@ use cluster_conf::AUTHKEY;
 use crate::client::{CallError, call_daemon};
 use crate::configured::Configured;
 use crate::witness_disk::WitnessDisk;
-use crate::{daemon, fence_peer, key};
+use crate::{daemon, fence_peer, key, upgrade};
 
 /// Run the cluster daemon; manage its key and fencing
 #[derive(Debug, Parser)]
@@ -55,6 +55,10 @@ enum Command {
         #[arg(long)]
         force: bool,
     },
+    /// Switch the running daemon to the installed binary; no resource moves, and no node sees a change
+    ///
+    /// `lockstep upgrade` runs this. It is refused while this node has a lockspace, as for a shared GFS2.
+    Upgrade,
     /// Generate the cluster's key; copy it to all nodes and the witness
     Keygen {
         /// The key file to create, which must not exist yet
@@ -133,6 +137,7 @@ pub fn cluster(args: Vec<OsString>) -> ExitCode {
                 .and_then(|files| Ok(WitnessDisk::format(&device, files.settings.digest(), force)?));
             exit_status("cluster", made)
         }
+        Ok(CommandLine { command: Command::Upgrade }) => exit_status("cluster", upgrade::request()),
         Ok(CommandLine { command: Command::Keygen { file } }) => {
             let made = key::generate(&file).map_err(|why| format!("{}: {why}", file.display()));
             exit_status("cluster", made)

@@ -24,7 +24,7 @@ use crate::token_store::{TokenStore, TokenStoreError};
 use crate::view_store::{ViewStore, ViewStoreError};
 use crate::watchdog::{self, WatchdogError};
 use crate::witness_disk::{self, WitnessDisk, WitnessDiskError};
-use crate::{drbd_lease, real_time, roles};
+use crate::{drbd_lease, real_time, roles, upgrade};
 
 /// Why a daemon cannot start, or has to exit.
 #[derive(Debug, thiserror::Error)]
@@ -106,11 +106,6 @@ pub fn run_node(has_corosync: bool, has_dlm_controld: bool) -> Result<(), Daemon
     let (node, losses) =
         Node::start(settings, codec, Arc::clone(&channels), has_corosync, last_write_view, tokens)?;
     let node = Arc::new(node);
-    if !has_corosync {
-        // Not joined at shutdown, because a hung disk would block it.
-        let node = Arc::clone(&node);
-        std::thread::spawn(move || witness_disk::poll(&node));
-    }
     let dlm = {
         let writer = Arc::clone(&node);
         let write_lease = move || writer.lease_and_evictions();
@@ -121,6 +116,12 @@ pub fn run_node(has_corosync: bool, has_dlm_controld: bool) -> Result<(), Daemon
         }
     };
     let resources = ResourceService::new(Arc::clone(&node), Arc::clone(&channels), Arc::clone(&dlm))?;
+    upgrade::Record::take().into_iter().for_each(|record| record.resume(&node, &resources, &dlm));
+    if !has_corosync {
+        // Not joined at shutdown, because a hung disk would block it.
+        let node = Arc::clone(&node);
+        std::thread::spawn(move || witness_disk::poll(&node));
+    }
     let coordinator = Coordinator::new(Arc::clone(&node), Arc::clone(&channels));
     let watchdog = node.settings().watchdog.as_deref().map(watchdog::open).transpose()?;
     let listeners = Listeners::open(&node)?;
@@ -137,7 +138,10 @@ pub fn run_node(has_corosync: bool, has_dlm_controld: bool) -> Result<(), Daemon
         let (node, resources, dlm, shutdown) = (&node, &resources, &dlm, &shutdown);
         let serving = scope.spawn(|| {
             membership_server.serve_with_roles(roles::membership, |peer, request| {
-                roles::without_agent_output(node.handle_request(request), peer.role)
+                roles::without_agent_output(
+                    node.handle_request(request, |format| upgrade::hand_over(format, node, resources, dlm)),
+                    peer.role,
+                )
             })
         });
         let managing = scope.spawn(|| {

@@ -38,6 +38,7 @@ mod roles;
 mod saver;
 mod shared_library;
 mod token_store;
+mod upgrade;
 mod view_store;
 mod watchdog;
 mod wire;

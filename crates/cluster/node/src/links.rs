@@ -106,6 +106,11 @@ impl Links {
         Arc::clone(&self.table.read().unwrap_or_else(PoisonError::into_inner))
     }
 
+    /// These nodes are known to read terms.
+    pub fn expect_terms(&self, nodes: impl Iterator<Item = NodeId>) {
+        self.receive_state().readers_of_terms.extend(nodes.map(|node| (node, now())));
+    }
+
     pub fn reads_terms(&self, node: NodeId) -> bool {
         let token = self.table().token();
         self.receive_state().readers_of_terms.get(&node).is_some_and(|at| now().since(*at) < token)

@@ -9,6 +9,7 @@ mod fencing;
 mod pace;
 mod reload;
 mod report;
+mod succession;
 mod unblocking;
 mod views;
 
@@ -45,6 +46,7 @@ use unblocking::Unblocking;
 pub use absences::{AbsenceState, AbsenceStates};
 pub use corosync::{CONTROLD_GROUP, DAEMON_GROUP};
 pub use fencing::{Devices, FencerMessage, FencingError};
+pub use succession::{NodeObstacle, NodeSnapshot};
 
 /// How many times a clean leave is announced. If all are lost, the other nodes treat this one as lost.
 const LEAVE_HEARTBEATS: u32 = 3;
@@ -62,6 +64,8 @@ pub struct Node {
     settings: RwLock<Arc<Settings>>,
     id: u32,
     own_name: String,
+    /// Unlike the incarnation, it changes with an upgrade.
+    daemon_id: u64,
     pace: Pace,
     reloader: Reloader,
     links: Links,
@@ -200,7 +204,19 @@ impl Node {
             settings.nodes.iter().find(|node| node.id == id).expect("this node is configured").name.clone();
         let (settings, reloader) = (RwLock::new(Arc::new(settings)), Reloader::new(codec, tokens));
         Ok((
-            Self { settings, id, own_name, pace, reloader, links, state, changed, is_silent, fencer },
+            Self {
+                settings,
+                id,
+                own_name,
+                daemon_id: new_incarnation(),
+                pace,
+                reloader,
+                links,
+                state,
+                changed,
+                is_silent,
+                fencer,
+            },
             losses,
         ))
     }

@@ -14,7 +14,8 @@ mod store;
 pub use coordinator::Coordinator;
 pub use lock_manager::with_lock_manager_flag;
 pub use message::CoordinatorMessage;
-pub use service::{ResourceService, ServiceError};
+pub use service::{ResourceObstacle, ResourceService, ServiceError};
+pub use store::check_stored_cib;
 
 /// Reads both clocks.
 fn now() -> cluster_controller::Time {

@@ -13,7 +13,7 @@ pub fn membership(request: &cluster_api::membership::Request) -> Role {
     match request {
         Status => Role::View,
         // A false confirmation would let two nodes write.
-        Fenced(_) | ExpectVotes(_) | CancelWaitForAll | Reload => Role::Admin,
+        Fenced(_) | ExpectVotes(_) | CancelWaitForAll | Reload | Upgrade { .. } => Role::Admin,
         Fencing(fencing::Request::History { .. } | fencing::Request::Devices { target: None }) => Role::View,
         Fencing(fencing::Request::CleanUp { .. }) => Role::Operate,
         // These run fence agents.

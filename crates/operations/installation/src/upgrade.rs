@@ -124,7 +124,8 @@ fn upgrade(daemon: &Daemon, with_bricks: bool) -> anyhow::Result<()> {
         Kind::Brick(_) => bail!("its replicas on other servers must stay up while it restarts"),
         Kind::Rebalance => bail!("it is moving files"),
         Kind::LockManager => bail!("a restart gives up this node's locks"),
-        Kind::Cluster => bail!("a restart stops this node's resources and gives up its locks"),
+        // It keeps its process id, and works on any kernel.
+        Kind::Cluster => return run_own(&["cluster", "upgrade"]),
         Kind::Witness => bail!("a node that depends on its vote would lose quorum"),
     }
     daemon.wait_for_exit()?;
@@ -139,9 +140,14 @@ fn upgrade(daemon: &Daemon, with_bricks: bool) -> anyhow::Result<()> {
 }
 
 /// Runs this executable with the arguments `words`, such as `drbd upgrade`, to switch one daemon to the
-/// installed binary. A timeout applies, so that a hung mount cannot hang dpkg or rpm.
+/// installed binary.
 fn hand_over(words: &[&str]) -> anyhow::Result<()> {
     check_kernel(&rustix::system::uname().release().to_string_lossy())?;
+    run_own(words)
+}
+
+/// A timeout applies, so that a hung mount cannot hang dpkg or rpm.
+fn run_own(words: &[&str]) -> anyhow::Result<()> {
     let (seconds, program) = (TIMEOUT.as_secs().to_string(), std::env::current_exe()?);
     output("timeout", &[&[&seconds, &*program.to_string_lossy()], words].concat()).map(drop)
 }
@@ -157,7 +163,7 @@ fn manual_action(kind: &Kind, with_bricks: bool) -> &'static str {
     match kind {
         Kind::Drbd => "run `lockstep upgrade` when that has changed, or reboot, one node at a time",
         Kind::LockManager => "run `pcs node standby --wait` and `pcs node unstandby`, one node at a time",
-        Kind::Cluster => "reboot this node when convenient, one node at a time",
+        Kind::Cluster => "run `lockstep upgrade` when that has changed, or reboot, one node at a time",
         Kind::Gfs2(_) | Kind::GlusterMount(_) => "unmount it and mount it again when convenient",
         Kind::Brick(_) if with_bricks => {
             "try again later, or accept client errors: `gluster adopt BRICK force`"

@@ -235,3 +235,35 @@ fn the_last_node_standing_goes_on_and_is_fenced_by_a_majority_that_restarts_with
     lab.inside("a", &advised);
     lab.wait_until(TIMEOUT, "a", "test -e /run/joined && dlm_tool ls | grep space");
 }
+
+#[test]
+fn an_upgrade_of_the_daemon_moves_no_resource_and_forgets_no_failure() {
+    if !can_run("an_upgrade_of_the_daemon_moves_no_resource_and_forgets_no_failure") {
+        return;
+    }
+    let others = "primitive dlm ocf:pacemaker:controld op monitor interval=200ms\nclone dlms dlm\nrsc_defaults migration-threshold=1";
+    let lab = start("upgrade", 2, "a", &format!("{DEVICE}\n{others}"));
+    lab.inside("a", "rm /run/db && attrd_updater -n load -U 7 -d 0");
+    lab.wait_until(TIMEOUT, "b", &format!("{RUNS} && dlm_tool ls"));
+    let unchanged = format!(
+        "{RING}; {STARTED}; crm_failcount -G -r db -N a; attrd_updater -Q -n load -N a; crm_mon -1 | grep -c Started"
+    );
+    let before = lab.inside("b", &unchanged);
+    for server in ["a", "b", "a"] {
+        lab.inside(server, "lockstep cluster upgrade && dlm_tool ls");
+        lab.wait_until(TIMEOUT, "b", "crm -w configure property cluster-recheck-interval=$$s");
+        assert_eq!(lab.inside("b", &unchanged), before);
+    }
+    lab.inside("a", "test $(grep -c 'was upgraded' /var/log/cluster) = 2 && ! test -e /run/asked");
+    lab.inside("b", "dlm_tool join space");
+    assert!(lab.expect_status("b", "lockstep cluster upgrade", 1).contains("in use (space)"));
+    edit(&lab, &["a"], "s/token: .*/token: 2000/");
+    assert!(lab.expect_status("a", "lockstep cluster upgrade", 1).contains("has changed on disk"));
+    // The monitors run, and the failure on `a` still counts.
+    lab.inside("b", "rm /run/db");
+    lab.wait_until(
+        TIMEOUT,
+        "b",
+        "crm_failcount -G -r db -N b | grep value=1 && crm_mon -1r | grep 'db.*Stopped'",
+    );
+}

@@ -90,6 +90,20 @@ impl AttributeStore {
             .collect()
     }
 
+    /// The updates that would rebuild the store, or the name of an attribute whose delay is running.
+    pub fn snapshot(&self) -> Result<Vec<AttributeUpdate>, String> {
+        let update = |(name, entry): (&String, &Entry)| match entry.due {
+            Some(_) => Err(name.clone()),
+            None => Ok(AttributeUpdate {
+                name: name.clone(),
+                value: entry.attribute.value.clone(),
+                delay_ms: Some(entry.delay.as_millis() as u64),
+                is_private: entry.is_private,
+            }),
+        };
+        self.0.iter().map(update).collect()
+    }
+
     pub fn all(&self) -> NodeAttributes {
         self.0.iter().map(|(name, entry)| (name.clone(), entry.attribute.clone())).collect()
     }

@@ -49,6 +49,21 @@ impl Ledger {
         }
     }
 
+    /// Reverses [`Self::instance`].
+    pub fn restore(mut summary: Instance, started: Option<Definition>) -> Self {
+        let records = summary.history.take().into_iter().flat_map(|history| history.operations);
+        let mut ledger = Self { summary, started, ..Self::new() };
+        for record in records {
+            match record.action.as_str() {
+                _ if record.is_last_failure => ledger.failure = Some(record),
+                _ if record.interval_ms > 0 => ledger.recurring.push(record),
+                "promote" | "demote" => ledger.role_change = Some(record),
+                _ => ledger.activation = Some(record),
+            }
+        }
+        ledger
+    }
+
     pub fn summary(&self) -> &Instance {
         &self.summary
     }

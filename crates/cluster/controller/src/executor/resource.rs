@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_manager_api::{Condition, Instance, Level, Verb};
-use cluster_model::{Attributes, Call, Configuration, Definition, Outcome, Primitive, exit_code};
+use cluster_model::{Agent, Attributes, Call, Configuration, Definition, Outcome, Primitive, exit_code};
 use units::Instant;
 
 use super::Completion;
@@ -86,6 +86,10 @@ struct Running {
     began: Time,
 }
 
+fn identity(definition: &Definition) -> (Agent, Attributes) {
+    (definition.primitive().agent.clone(), definition.parameters())
+}
+
 impl LocalResource {
     pub fn new(id: &str) -> Self {
         Self {
@@ -97,6 +101,29 @@ impl LocalResource {
             clone_number: None,
             is_forgotten: false,
         }
+    }
+
+    /// `None` while a task is outstanding, or the resource runs with a definition that the configuration no longer has.
+    pub fn snapshot(&self, context: &Context) -> Option<(Instance, Option<String>)> {
+        let is_current = self.ledger.summary().at_most() == Level::Stopped
+            || self.started().map(identity) == context.definition(&self.id).as_ref().map(identity);
+        let is_idle = self.queue.is_empty() && self.tickets().next().is_none();
+        (is_current && is_idle).then(|| (self.instance(), self.clone_number.clone()))
+    }
+
+    pub fn restore(
+        id: &str,
+        instance: Instance,
+        clone_number: Option<String>,
+        context: &Context,
+        now: Instant,
+    ) -> Self {
+        let records = instance.history.iter().flat_map(|history| &history.operations);
+        context.last_call_id.update(|last| records.map(|record| record.call_id).fold(last, i64::max));
+        let ledger = Ledger::restore(instance, context.definition(id));
+        let mut resource = Self { ledger, clone_number, ..Self::new(id) };
+        resource.arm_monitors(context, now);
+        resource
     }
 
     pub fn level(&self) -> Level {
@@ -320,7 +347,6 @@ impl LocalResource {
         };
         let current: Option<Definition> = context.definition(&self.id).filter(|_| is_watched && !is_paused);
         // Until a restart or a reload, new parameters would describe something that does not run.
-        let identity = |own: &Definition| (own.primitive().agent.clone(), own.parameters());
         let started = self.started().filter(|_| summary.level > Level::Stopped);
         match (&current, started) {
             (None, _) => self.monitors.clear(),

@@ -1,6 +1,6 @@
-//! Tie breakers, `last_man_standing`, and members whose settings differ.
+//! Tie breakers, `last_man_standing`, members whose settings differ, and a daemon that is replaced.
 
-use cluster_engine::{Config, Event, Mismatch};
+use cluster_engine::{Config, Event, Membership, Mismatch};
 use cluster_format::{QuorumRule, TieBreaker};
 
 use crate::perfect_cluster::{Cluster, TOKEN, config};
@@ -86,4 +86,19 @@ fn a_node_whose_settings_would_cost_the_quorum_stays_out() {
             (vec![1, 2], Some(why))
         );
     }
+}
+
+#[test]
+fn a_successor_goes_on_in_the_same_view_after_a_pause_that_was_announced() {
+    let mut cluster = Cluster::with(config(3), &[1, 2, 3]);
+    assert_eq!(cluster.writers(), [1, 2, 3]);
+    let view = cluster.nodes[&1].0.view().clone();
+    assert!(cluster.nodes[&1].0.checkpoint(cluster.now).is_none());
+    cluster.handle(1, Event::Pause(true));
+    cluster.writers();
+    let checkpoint = cluster.nodes.remove(&1).unwrap().0.checkpoint(cluster.now).unwrap();
+    assert_eq!(cluster.writers(), [2, 3]);
+    cluster.nodes.insert(1, (Membership::resume(config(3), cluster.now, checkpoint), Default::default()));
+    assert_eq!(cluster.writers(), [1, 2, 3]);
+    assert!(cluster.nodes.values().all(|(node, _)| *node.view() == view && node.longest_token() == TOKEN));
 }

@@ -56,12 +56,12 @@ fn terms() -> impl Strategy<Value = Arc<Terms>> {
 fn heartbeat() -> impl Strategy<Value = Heartbeat> {
     let permitted = [view(), view(), view(), view()].prop_map(ViewHistory);
     let views = (view(), option::of(view()), permitted);
-    (member(), any::<u64>(), views, any::<[bool; 5]>(), any::<u32>(), rows(), option::of(terms())).prop_map(
+    (member(), any::<u64>(), views, any::<[bool; 6]>(), any::<u32>(), rows(), option::of(terms())).prop_map(
         |(
             from,
             sent_ns,
             (view, accepted, write_history),
-            [is_leaving, is_admitted, is_unbound, is_sole, reads_terms],
+            [is_leaving, is_admitted, is_unbound, is_sole, reads_terms, is_pausing],
             weight,
             entries,
             terms,
@@ -79,6 +79,7 @@ fn heartbeat() -> impl Strategy<Value = Heartbeat> {
             entries,
             terms,
             reads_terms,
+            is_pausing,
         },
     )
 }

@@ -21,6 +21,9 @@ pub struct Absences {
     unmanaged: BTreeMap<NodeId, BTreeSet<String>>,
 }
 
+/// The incarnation that departed, and what is known about it, by node id.
+pub type AbsenceRecords = BTreeMap<NodeId, (u64, AbsenceState)>;
+
 fn unseen(node: NodeId) -> (Member, AbsenceState) {
     (Member { node, incarnation: UNKNOWN_INCARNATION }, AbsenceState::Unseen)
 }
@@ -30,6 +33,20 @@ impl Absences {
     /// departure was not observed.
     pub fn new(others: impl Iterator<Item = NodeId>) -> Self {
         Self { absent: others.map(|node| (node, unseen(node))).collect(), unmanaged: BTreeMap::new() }
+    }
+
+    pub fn records(&self) -> AbsenceRecords {
+        self.absent
+            .iter()
+            .map(|(node, (member, state))| (*node, (member.incarnation, state.clone())))
+            .collect()
+    }
+
+    pub fn from_records(records: AbsenceRecords) -> Self {
+        let absent = records
+            .into_iter()
+            .map(|(node, (incarnation, state))| (node, (Member { node, incarnation }, state)));
+        Self { absent: absent.collect(), unmanaged: BTreeMap::new() }
     }
 
     /// Records a membership change: nodes that dropped out are marked as lost, and the records of current

@@ -6,19 +6,21 @@ use cluster_api::membership::{NodeStatus, Reply, Request, Status};
 
 use super::{Node, State};
 use crate::clock::now;
+use crate::upgrade::UpgradeError;
 
 fn reply(result: Result<(), impl ToString>) -> Reply {
     result.map_or_else(|why| Reply::Refused(why.to_string()), |()| Reply::Done)
 }
 
 impl Node {
-    /// Handles a request from a tool on the membership socket.
-    pub fn handle_request(&self, request: Request) -> Reply {
+    /// Handles a request from a tool on the membership socket. `upgrade` returns only if the daemon stays.
+    pub fn handle_request(&self, request: Request, upgrade: impl FnOnce(u32) -> UpgradeError) -> Reply {
         match request {
             Request::Status => Reply::Status(self.status(&self.state())),
             Request::Fencing(request) => Reply::Fencing(self.handle_fencing_request(request)),
             Request::Fenced(node) => reply(self.confirm_off(node)),
             Request::ExpectVotes(votes) => reply(self.expect_votes(votes)),
+            Request::Upgrade { reads_format } => reply(Err(upgrade(reads_format))),
             Request::Reload => reply(self.reload()),
             Request::CancelWaitForAll => reply(self.cancel_wait_for_all()),
         }
@@ -68,6 +70,7 @@ impl Node {
             tie_breaker: rule.tie_breaking_node(),
             last_man_standing: settings.standing_window.is_some(),
             awaits_startup_fencing: self.needs_startup_fencing(&state.options, &state.absences.states()),
+            daemon_id: Some(self.daemon_id),
             settings: settings.written.clone(),
             consensus_ms: settings.consensus.as_millis().try_into().ok(),
         }

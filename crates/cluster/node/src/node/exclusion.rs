@@ -47,7 +47,11 @@ impl Exclusions {
     pub(super) fn new(me: NodeId, rule: &QuorumRule) -> Self {
         let is_withdrawn =
             rule.is_quorum(rule.votes.keys().copied().filter(|node| *node != me).chain([WITNESS]));
-        Self { me, is_withdrawn, ..Self::default() }
+        Self { is_withdrawn, ..Self::of_member(me) }
+    }
+
+    pub(super) fn of_member(me: NodeId) -> Self {
+        Self { me, ..Self::default() }
     }
 
     pub(super) fn install_view(&mut self) {

@@ -84,6 +84,10 @@ impl Fencer {
 }
 
 impl FencingState {
+    pub(super) fn is_busy(&self) -> bool {
+        !self.directed.is_empty()
+    }
+
     pub(super) fn install_view(&mut self, members: &[String]) {
         self.history.abandon(|origin| members.iter().any(|member| member == origin));
     }

@@ -18,7 +18,7 @@ use super::{Node, new_incarnation};
 use crate::configured::{ConfigurationError, Configured};
 use crate::links::{LinkTable, StartError};
 use crate::token_store::{TokenStore, TokenStoreError};
-use crate::wire::{Codec, Digests};
+use crate::wire::{Codec, Digests, Key};
 use checks::Obstacle;
 
 /// A prepared reload whose director has not come back by then gives way to another.
@@ -97,6 +97,14 @@ impl Reloader {
 
     fn prepared(&self) -> MutexGuard<'_, Option<Prepared>> {
         self.prepared.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn key(&self) -> Key {
+        self.codec.key()
+    }
+
+    pub(super) fn is_busy(&self) -> bool {
+        self.prepared().as_ref().is_some_and(|prepared| prepared.at.elapsed() < ABANDONED_AFTER)
     }
 
     fn take(&self, ticket: u64) -> Result<Prepared, StepError> {

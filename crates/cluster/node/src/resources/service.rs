@@ -8,6 +8,7 @@ mod report;
 mod requests;
 mod session;
 mod system_shutdown;
+mod succession;
 mod unmounting;
 
 use std::path::{Path, PathBuf};
@@ -27,6 +28,7 @@ use crate::dlm::DlmService;
 use crate::node::Node;
 use crate::saver::Saver;
 use session::Session;
+pub use succession::ResourceObstacle;
 
 /// How often the shutdown flag and the date rules are checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

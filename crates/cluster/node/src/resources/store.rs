@@ -83,6 +83,12 @@ fn parse(bytes: &[u8]) -> Result<Element, CibError> {
     Ok(cib)
 }
 
+/// # Errors
+/// If a daemon of this release could not start with the stored CIB.
+pub fn check_stored_cib() -> Result<(), StoreError> {
+    Store::new(Path::new(CIB)).read().map(drop)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,0 +1,207 @@
+//! Replaces the daemon with the installed binary, in the same process, without a change of membership or of resources.
+//!
+//! The daemon announces a pause, waits for a moment without work in progress, writes its state to a file and executes the new binary.
+
+use std::ffi::OsStr;
+use std::io;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use cluster_api::dlm::admin as locks;
+use cluster_api::membership::{Reply, Request, Status};
+use cluster_controller::ExecutorSnapshot;
+use os::atomic_file::{self, Durability};
+use rustix::process::{Pid, WaitOptions, waitpid};
+use serde::{Deserialize, Serialize};
+
+use crate::client::{CallError, call_daemon};
+use crate::configured::{ConfigurationError, Configured};
+use crate::dlm::DlmService;
+use crate::node::{Node, NodeObstacle, NodeSnapshot};
+use crate::resources::{ResourceObstacle, ResourceService, check_stored_cib};
+
+/// The version of the record. A later release reads all earlier ones.
+const FORMAT: u32 = 1;
+
+/// How long the daemon waits for a calm moment, and a client for the successor.
+const PATIENCE: Duration = Duration::from_secs(10);
+
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
+
+#[derive(Deserialize, Serialize)]
+pub struct Record {
+    format: u32,
+    /// Only the same process may go on as the same member. Any other may have missed votes that were given since.
+    pid: u32,
+    node: NodeSnapshot,
+    resources: ExecutorSnapshot,
+    runs_lock_manager: bool,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum UpgradeError {
+    #[error(transparent)]
+    Node(#[from] NodeObstacle),
+    #[error(transparent)]
+    Resources(#[from] ResourceObstacle),
+    #[error("the lock manager is in use ({}), and its locks cannot be handed over", .0.join(", "))]
+    Lockspaces(Vec<String>),
+    #[error(transparent)]
+    Configuration(#[from] ConfigurationError),
+    #[error("{0}")]
+    Cib(String),
+    #[error("the installed release cannot take over from this one")]
+    Format,
+    #[error("another upgrade is in progress")]
+    Busy,
+    #[error(
+        "it runs release 0.2.0 or earlier, where a restart stops this node's resources and gives up its locks"
+    )]
+    OldDaemon,
+    #[error("cannot start the new binary: {0}")]
+    Exec(#[from] io::Error),
+    #[error("the new daemon does not answer; see its log")]
+    NoSuccessor,
+    #[error(transparent)]
+    Call(#[from] CallError),
+}
+
+fn path() -> PathBuf {
+    control::run_directory().join("cluster-handover.json")
+}
+
+fn status() -> Result<Status, CallError> {
+    match call_daemon(&Request::Status)? {
+        Reply::Status(status) => Ok(status),
+        _ => Err(CallError::UnexpectedReply),
+    }
+}
+
+/// Runs `lockstep cluster upgrade`, in the new binary.
+///
+/// # Errors
+/// Why the old daemon stays.
+pub fn request() -> Result<(), UpgradeError> {
+    let before = status()?.daemon_id.ok_or(UpgradeError::OldDaemon)?;
+    Configured::read(Path::new("/"))?;
+    check_stored_cib().map_err(|why| UpgradeError::Cib(why.to_string()))?;
+    // Success closes the connection.
+    if let Err(refusal @ CallError::Refused(_)) = call_daemon(&Request::Upgrade { reads_format: FORMAT }) {
+        return Err(refusal.into());
+    }
+    let began = Instant::now();
+    while !status().is_ok_and(|status| status.daemon_id != Some(before) && status.write_lease_ms.is_some()) {
+        if began.elapsed() >= PATIENCE {
+            return Err(UpgradeError::NoSuccessor);
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+    Ok(())
+}
+
+/// Returns only if this daemon stays.
+pub fn hand_over(
+    reads_format: u32,
+    node: &Node,
+    resources: &ResourceService,
+    dlm: &DlmService,
+) -> UpgradeError {
+    let Ok(_only) = ONE_AT_A_TIME.try_lock() else { return UpgradeError::Busy };
+    if let Err(why) = check(reads_format, node, dlm) {
+        return why;
+    }
+    node.announce_pause(true);
+    let began = Instant::now();
+    loop {
+        let Err(why) = attempt(node, resources, dlm);
+        if matches!(why, UpgradeError::Exec(_)) || began.elapsed() >= PATIENCE {
+            node.announce_pause(false);
+            return why;
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}
+
+fn check(reads_format: u32, node: &Node, dlm: &DlmService) -> Result<(), UpgradeError> {
+    if reads_format < FORMAT {
+        return Err(UpgradeError::Format);
+    }
+    node.check_succession(&Configured::read(Path::new("/"))?)?;
+    let used = dlm.used_lockspaces();
+    if used.is_empty() { Ok(()) } else { Err(UpgradeError::Lockspaces(used)) }
+}
+
+/// The locks are taken in the order in which the services call each other.
+fn attempt(
+    node: &Node,
+    resources: &ResourceService,
+    dlm: &DlmService,
+) -> Result<std::convert::Infallible, UpgradeError> {
+    let failure = resources.freeze(|resources| {
+        dlm.freeze(|runs_lock_manager| {
+            node.freeze(|node| {
+                execute(&Record {
+                    format: FORMAT,
+                    pid: std::process::id(),
+                    node,
+                    resources,
+                    runs_lock_manager,
+                })
+            })
+        })
+    });
+    let Err(why) = failure?.map_err(UpgradeError::Lockspaces)??;
+    let _ = std::fs::remove_file(path());
+    Err(why.into())
+}
+
+fn execute(record: &Record) -> io::Result<std::convert::Infallible> {
+    let link = std::fs::read_link("/proc/self/exe")?;
+    let bytes = link.as_os_str().as_bytes();
+    let program = OsStr::from_bytes(bytes.strip_suffix(b" (deleted)").unwrap_or(bytes));
+    atomic_file::replace(&path(), &serde_json::to_vec(record)?, 0o600, Durability::Unsynced)?;
+    let mut words = std::env::args_os();
+    Err(Command::new(program).arg0(words.next().unwrap_or_default()).args(words).exec())
+}
+
+impl Record {
+    /// The record that this process has written before it executed this binary, if any.
+    pub fn take() -> Option<Self> {
+        let bytes = std::fs::read(path()).ok()?;
+        std::fs::remove_file(path()).ok()?;
+        let record: Self = serde_json::from_slice(&bytes).inspect_err(|why| log_damage(why)).ok()?;
+        (record.format <= FORMAT && record.pid == std::process::id()).then_some(record)
+    }
+
+    /// Call it before the daemon's threads start.
+    pub fn resume(self, node: &Node, resources: &Arc<ResourceService>, dlm: &Arc<DlmService>) {
+        reap_children();
+        if let Err(why) = node.resume(self.node) {
+            return log_damage(&why);
+        }
+        resources.resume(self.resources);
+        if self.runs_lock_manager {
+            // The monitor of the `controld` resource reports a failure.
+            dlm.handle_request(locks::Request::Start);
+        }
+        tracing::info!("the cluster daemon was upgraded");
+    }
+}
+
+fn log_damage(why: &dyn std::error::Error) {
+    tracing::error!(%why, "cannot read the previous daemon's state; starting as after a crash");
+}
+
+/// The previous daemon's monitors may still have been running.
+fn reap_children() {
+    let children = std::fs::read_to_string("/proc/thread-self/children").unwrap_or_default();
+    for child in children.split_whitespace().filter_map(|pid| Pid::from_raw(pid.parse().ok()?)) {
+        std::thread::spawn(move || waitpid(Some(child), WaitOptions::empty()));
+    }
+}
