@@ -84,7 +84,12 @@ fn a_reload_changes_timeouts_links_and_the_key_on_all_members_or_on_none() {
     lab.inside("a", RELOAD);
     assert_eq!(lab.inside("a", "corosync-cfgtool -a 2"), "10.9.0.13\n");
     lab.wait_until(TIMEOUT, "b", "corosync-cfgtool -n | grep -F '(10.9.0.13->10.9.0.12) enabled connected'");
-    lab.wait_until(TIMEOUT, "b", RELOAD);
+    lab.inside("b", "iptables -A INPUT -d 10.1.0.3 -p tcp --dport 5405 -j REJECT --reject-with tcp-reset");
+    lab.wait_until(
+        TIMEOUT,
+        "b",
+        &format!("{RELOAD} && crm configure property cluster-recheck-interval=5min"),
+    );
     lab.inside("a", "! grep -E 'WARN|ERROR' /var/log/cluster | grep -i 'heartbeat\\|lost'");
     assert_eq!(lab.inside("a", &unchanged), before);
 }

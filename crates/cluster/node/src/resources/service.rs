@@ -7,8 +7,8 @@ mod leaving;
 mod report;
 mod requests;
 mod session;
-mod system_shutdown;
 mod succession;
+mod system_shutdown;
 mod unmounting;
 
 use std::path::{Path, PathBuf};

@@ -37,5 +37,7 @@ impl ResourceService {
         let mut state = self.state();
         state.executor.set_coordinator(is_coordinator, now());
         state.executor.restore(snapshot, now());
+        // What has been restored is no news.
+        state.alerts = Default::default();
     }
 }
