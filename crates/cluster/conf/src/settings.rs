@@ -280,22 +280,38 @@ impl Settings {
         }
     }
 
-    /// Whether a daemon would count the same votes, over the same links.
-    pub fn has_same_effect(&self, other: &Self) -> bool {
-        let node = |node: &Node| (node.name.clone(), node.addresses.clone());
-        let rest = |it: &Self| {
-            let witness = it.witness.as_ref().map(|witness| witness.location.clone());
-            (
-                it.digest(),
-                it.tie_breaker,
-                it.standing_window,
-                it.port,
-                it.ip_version,
-                it.watchdog.clone(),
-                witness,
+    /// A hash of all that should be the same on every node: who votes, how, and over which links.
+    pub fn shared_digest(&self) -> [u8; 8] {
+        let mut text = format!(
+            "{} {}
+",
+            self.port,
+            self.standing_window.map_or(-1, |window| window.as_millis() as i64)
+        );
+        text += &format!(
+            "{}
+",
+            self.config().rule.tie_breaking_node().unwrap_or_default()
+        );
+        text.extend(self.nodes.iter().map(|node| {
+            format!(
+                "{} {}
+",
+                node.name,
+                node.addresses.join(" ")
             )
+        }));
+        let hash = Sha256::new_with_prefix(self.digest()).chain_update(text).finalize();
+        std::array::from_fn(|index| hash[index])
+    }
+
+    /// Whether a daemon would do the same with the other settings.
+    pub fn has_same_effect(&self, other: &Self) -> bool {
+        let effect = |it: &Self| {
+            let witness = it.witness.as_ref().map(|witness| witness.location.clone());
+            (it.shared_digest(), it.ip_version, it.watchdog.clone(), witness)
         };
-        self.nodes.iter().map(node).eq(other.nodes.iter().map(node)) && rest(self) == rest(other)
+        effect(self) == effect(other)
     }
 
     /// A hash of the cluster's name, which must be the same on all nodes.

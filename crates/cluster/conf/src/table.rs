@@ -62,6 +62,10 @@ impl Keys {
         self.names.split_whitespace()
     }
 
+    pub fn is_implemented(&self) -> bool {
+        matches!(self.support, Support::Implemented)
+    }
+
     /// Text for the manual page: how far these keys are supported, and what they do or why they are
     /// unsupported.
     pub fn description(&self) -> String {

@@ -121,6 +121,13 @@ fn unsupported(corosync: &str, cluster: Option<&str>) -> Vec<String> {
 }
 
 #[test]
+fn two_node_lets_wait_for_all_be_turned_off_in_a_pair() {
+    let pair = format!("{}wait_for_all: 0\n}}\n", MODERN.split("  device").next().unwrap());
+    let waits = |text: &str| read(text, None).unwrap().config().waits_for_all;
+    assert_eq!([waits(&pair), waits(&pair.replace("two_node: 1", "two_node: 0"))], [false, true]);
+}
+
+#[test]
 fn a_tie_breaker_replaces_two_node_and_an_unusable_one_is_named() {
     let pair = MODERN.split("  device").next().unwrap();
     for (node, expected, is_named) in

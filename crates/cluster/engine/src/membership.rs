@@ -86,6 +86,8 @@ pub struct WriteLease {
 
 #[derive(Debug)]
 struct Peer {
+    /// Since when its heartbeats have been arriving.
+    heard_since: Instant,
     /// When the peer counts as lost, unless another heartbeat arrives.
     expires_at: Instant,
     heartbeat: Heartbeat,
@@ -499,10 +501,13 @@ impl Membership {
             self.vote_leases.grant(now, from, self.config.vote_lease_duration());
             granted_ns = Some(heartbeat.sent_ns);
         }
+        let heard_since = before.as_ref().map_or(now, |before| before.heard_since);
         let refuses_since = before.and_then(|before| before.refuses_since);
         let expires_at = now + self.config.token.max(self.terms.of(&heartbeat).token).max(pause(&heartbeat));
-        self.peers
-            .insert(from.node, Peer { expires_at, heartbeat, refuses_since, is_kept_out: false, granted_ns });
+        self.peers.insert(
+            from.node,
+            Peer { heard_since, expires_at, heartbeat, refuses_since, is_kept_out: false, granted_ns },
+        );
     }
 
     fn mark_gone(&mut self, member: Member) {
@@ -551,7 +556,10 @@ impl Membership {
     }
 
     fn gives_votes(&self, now: Instant) -> bool {
-        self.is_admitted && now >= self.silent_until && self.vote_leases.are_within(now, &self.view.members)
+        self.is_admitted
+            && now >= self.silent_until
+            && !self.hears_other_writer()
+            && self.vote_leases.are_within(now, &self.view.members)
     }
 
     /// Chooses the members to propose for the next view: nodes that all reach each other, except those that
@@ -577,7 +585,7 @@ impl Membership {
             .peers
             .values()
             .filter(is_waited_for)
-            .filter(|peer| !peer.is_kept_out)
+            .filter(|peer| !peer.is_kept_out && !self.would_split_view(now, peer))
             .map(|peer| (peer.heartbeat.from, &peer.heartbeat))
             .collect();
         let reaches = |a: Member, b: Member| {
@@ -602,6 +610,30 @@ impl Membership {
             // Any view proposed or accepted so far had other members.
             (self.proposed, self.accepted) = (wanted, None);
         }
+    }
+
+    /// Whether a newcomer is linked with only some of the members. It must not displace the others while it may yet hear
+    /// them, nor ever from a view that has a write lease.
+    fn would_split_view(&self, now: Instant, peer: &Peer) -> bool {
+        let hears = |listener: &Heartbeat, other: &Heartbeat| {
+            listener.entry(other.from).is_some_and(|entry| entry.is_reachable)
+        };
+        let newcomer = &peer.heartbeat;
+        !self.view.members.contains(&newcomer.from)
+            && (self.write_lease.until > now || now.since(peer.heard_since) < self.config.token)
+            && !self.member_heartbeats().all(|member| hears(member, newcomer) && hears(newcomer, member))
+    }
+
+    /// Whether this node has just started, and hears a node that has written in a view without it. That one may be going on
+    /// without a quorum, or by another rule.
+    fn hears_other_writer(&self) -> bool {
+        let has_written = |it: &Heartbeat| it.write_history.views().any(|view| view == it.view);
+        let mut outsiders = self
+            .peers
+            .values()
+            .map(|peer| &peer.heartbeat)
+            .filter(|it| !self.view.members.contains(&it.from));
+        self.write_lease == WriteLease::default() && outsiders.any(has_written)
     }
 
     /// The latest heartbeats of the other nodes that this node proposes as members of the next view.
@@ -694,7 +726,9 @@ impl Membership {
     ///
     /// Without the option, one of two nodes first gives its peer the time to answer, because it may then fence it.
     fn admit(&mut self, now: Instant) {
-        let has_waited = !self.config.waits_for_all && now >= self.silent_until + self.config.token * 2;
+        let has_waited = !self.config.waits_for_all
+            && self.peers.is_empty()
+            && now >= self.silent_until + self.config.token * 2;
         let is_complete = self.view.members.len() == self.config.rule.votes.len();
         let here = || self.proposed_peers().filter(|heartbeat| heartbeat.view == self.view.id);
         let is_let_in = here().any(|heartbeat| heartbeat.is_admitted)

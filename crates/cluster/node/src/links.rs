@@ -159,11 +159,14 @@ impl Links {
                     state.readers_of_terms.extend(reader.map(|node| (node, now())));
                     if table.peer_addresses().any(|address| address.ip() == from.ip()) {
                         match decoded {
-                            Ok(_) | Err(DecodeError::NoTerms(_)) => {
+                            Ok(_) | Err(DecodeError::NoTerms(_) | DecodeError::Introduction(_)) => {
                                 state.last_received.insert(from.ip(), now())
                             }
                             Err(_) => state.last_rejected.insert(from.ip(), now()),
                         };
+                    }
+                    if reader.is_some() && matches!(decoded, Err(DecodeError::NoTerms(_))) {
+                        let _ = socket.send_to(&self.codec.encode_introduction(table.id()), from);
                     }
                     if let Ok(heartbeat) = decoded {
                         return Ok(Some(heartbeat));

@@ -33,13 +33,8 @@ impl TokenStore {
     /// # Errors
     /// If the file cannot be read.
     pub fn open(root: &Path, role: &str, token: Duration) -> Result<Arc<Self>, TokenStoreError> {
-        let path = root.join("var/lib/corosync").join(format!("lockstep-{role}-token"));
-        let earlier = match std::fs::read_to_string(&path) {
-            Ok(text) => parse(&text).ok_or_else(|| TokenStoreError::Malformed(path.clone()))?,
-            Err(why) if why.kind() == io::ErrorKind::NotFound => Duration::ZERO,
-            Err(source) => return Err(TokenStoreError::Io { path, source }),
-        };
-        let store = Arc::new(Self { path, earlier, longest: Mutex::new(token) });
+        let earlier = read(root, role)?;
+        let store = Arc::new(Self { path: path(root, role), earlier, longest: Mutex::new(token) });
         if token != earlier {
             // A full or hung disk must not keep the node out. It gives no vote in its first token either.
             let store = Arc::clone(&store);
@@ -75,6 +70,23 @@ impl TokenStore {
                 atomic_file::replace(&self.path, text.as_bytes(), DEFAULT_MODE, Durability::Synced)
             })
             .map_err(|source| TokenStoreError::Io { path: self.path.clone(), source })
+    }
+}
+
+fn path(root: &Path, role: &str) -> PathBuf {
+    root.join("var/lib/corosync").join(format!("lockstep-{role}-token"))
+}
+
+/// The saved timeout, or zero.
+///
+/// # Errors
+/// If the file exists but cannot be read.
+pub fn read(root: &Path, role: &str) -> Result<Duration, TokenStoreError> {
+    let path = path(root, role);
+    match std::fs::read_to_string(&path) {
+        Ok(text) => parse(&text).ok_or(TokenStoreError::Malformed(path)),
+        Err(why) if why.kind() == io::ErrorKind::NotFound => Ok(Duration::ZERO),
+        Err(source) => Err(TokenStoreError::Io { path, source }),
     }
 }
 

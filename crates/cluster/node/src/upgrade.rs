@@ -23,6 +23,8 @@ use crate::configured::{ConfigurationError, Configured};
 use crate::dlm::DlmService;
 use crate::node::{Node, NodeObstacle, NodeSnapshot};
 use crate::resources::{ResourceObstacle, ResourceService, check_stored_cib};
+use crate::token_store;
+use crate::view_store::ViewStore;
 
 /// The version of the record. A later release reads all earlier ones.
 const FORMAT: u32 = 1;
@@ -55,7 +57,7 @@ pub enum UpgradeError {
     #[error(transparent)]
     Configuration(#[from] ConfigurationError),
     #[error("{0}")]
-    Cib(String),
+    Stored(Box<dyn std::error::Error>),
     #[error("the installed release cannot take over from this one")]
     Format,
     #[error("another upgrade is in progress")]
@@ -90,7 +92,7 @@ fn status() -> Result<Status, CallError> {
 pub fn request() -> Result<(), UpgradeError> {
     let before = status()?.daemon_id.ok_or(UpgradeError::OldDaemon)?;
     Configured::read(Path::new("/"))?;
-    check_stored_cib().map_err(|why| UpgradeError::Cib(why.to_string()))?;
+    check_stored_state().map_err(UpgradeError::Stored)?;
     // Success closes the connection.
     if let Err(refusal @ CallError::Refused(_)) = call_daemon(&Request::Upgrade { reads_format: FORMAT }) {
         return Err(refusal.into());
@@ -103,6 +105,12 @@ pub fn request() -> Result<(), UpgradeError> {
         std::thread::sleep(POLL_INTERVAL);
     }
     Ok(())
+}
+
+fn check_stored_state() -> Result<(), Box<dyn std::error::Error>> {
+    ViewStore::new(Path::new("/"), "node").read::<1>()?;
+    token_store::read(Path::new("/"), "node")?;
+    Ok(check_stored_cib()?)
 }
 
 /// Returns only if this daemon stays.
@@ -167,7 +175,10 @@ fn execute(record: &Record) -> io::Result<std::convert::Infallible> {
     let program = OsStr::from_bytes(bytes.strip_suffix(b" (deleted)").unwrap_or(bytes));
     atomic_file::replace(&path(), &serde_json::to_vec(record)?, 0o600, Durability::Unsynced)?;
     let mut words = std::env::args_os();
-    Err(Command::new(program).arg0(words.next().unwrap_or_default()).args(words).exec())
+    let failure = Command::new(program).arg0(words.next().unwrap_or_default()).args(words).exec();
+    // SAFETY: ignoring a signal installs no code. The attempt has reset SIGPIPE, which would end the daemon.
+    unsafe { libc::signal(libc::SIGPIPE, libc::SIG_IGN) };
+    Err(failure)
 }
 
 impl Record {

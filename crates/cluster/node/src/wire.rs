@@ -11,7 +11,7 @@ use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use chacha20poly1305::aead::{Aead, KeyInit, Payload};
 use chacha20poly1305::{XChaCha20Poly1305, XNonce};
 use cluster_conf::Settings;
-use cluster_format::{Heartbeat, Malformed, NodeId};
+use cluster_format::{Heartbeat, Malformed, Member, NodeId};
 
 const MAGIC: [u8; 4] = *b"LSCH";
 const PLAIN: u8 = 0;
@@ -61,6 +61,9 @@ pub enum DecodeError {
     /// This is no fault: it sends them once it has heard this machine.
     #[error("the sender has not sent its votes and timeouts yet")]
     NoTerms(NodeId),
+    /// Nor is this, the answer to a heartbeat without terms.
+    #[error("the sender only says that it reads votes and timeouts")]
+    Introduction(NodeId),
     #[error("the sender does not encrypt, but `secauth` is on here")]
     Unencrypted,
     #[error("the sender encrypts, but `secauth` is off here")]
@@ -76,7 +79,9 @@ pub enum DecodeError {
 pub fn reader_of_terms(decoded: &Result<Heartbeat, DecodeError>) -> Option<NodeId> {
     match decoded {
         Ok(heartbeat) => heartbeat.reads_terms.then_some(heartbeat.from.node),
-        Err(DecodeError::ClusterName(node) | DecodeError::NoTerms(node)) => Some(*node),
+        Err(
+            DecodeError::ClusterName(node) | DecodeError::NoTerms(node) | DecodeError::Introduction(node),
+        ) => Some(*node),
         Err(_) => None,
     }
 }
@@ -113,7 +118,7 @@ impl HeartbeatReceiver {
         let decoded = codec.decode_heartbeat(datagram);
         match decoded {
             Ok(_) => drop(self.refused.remove(&from)),
-            Err(DecodeError::NoTerms(_)) => {}
+            Err(DecodeError::NoTerms(_) | DecodeError::Introduction(_)) => {}
             Err(why) => {
                 if self.known.contains(&from) && self.refused.insert(from, why) != Some(why) {
                     tracing::error!(%from, %why, "heartbeat rejected; copy the same authkey and corosync.conf to all nodes and the witness");
@@ -187,6 +192,12 @@ impl Codec {
         }
     }
 
+    /// Builds the datagram with which a node asks for terms. A starting node may send it, because it is no heartbeat.
+    pub fn encode_introduction(&self, node: NodeId) -> Vec<u8> {
+        let from = Member { node, incarnation: 0 };
+        self.encode_heartbeat(&Heartbeat { from, reads_terms: true, ..Heartbeat::default() }, false)
+    }
+
     /// Verifies a datagram and parses its heartbeat.
     ///
     /// # Errors
@@ -198,6 +209,9 @@ impl Codec {
         match heartbeat.terms {
             Some(_) if digest != parameters.digests.name => {
                 Err(DecodeError::ClusterName(heartbeat.from.node))
+            }
+            None if heartbeat.reads_terms && heartbeat.sent_ns == 0 => {
+                Err(DecodeError::Introduction(heartbeat.from.node))
             }
             None if heartbeat.reads_terms => Err(DecodeError::NoTerms(heartbeat.from.node)),
             None if digest != parameters.digests.settings => Err(DecodeError::Configuration),

@@ -33,8 +33,8 @@ const ROWS: &[(&str, &str, &str, &str)] = &[
     ("quorum.auto_tie_breaker", "", r"s/^quorum {/&\nauto_tie_breaker: 1/", QUORATE),
     ("quorum.auto_tie_breaker_node", r"s/^quorum {/&\nauto_tie_breaker: 1/", r"s/^quorum {/&\nauto_tie_breaker_node: 2/", QUORATE),
     ("quorum.last_man_standing_window", "s/votes: 2/votes: 3/; s/^quorum {/&\\nlast_man_standing: 1/", r"s/^quorum {/&\nlast_man_standing_window: 1/", "corosync-quorumtool -s | grep 'Expected votes: *3'"),
-    ("quorum.device.votes", r"s/votes: 2/votes: 4/; s/^quorum {/&\ndevice {\nnet {\nhost: 10.1.0.9\n}\n}/", r"s/^device {/&\nvotes: 2/", QUORATE),
-    ("quorum.device.net.tls", r"s/^quorum {/&\ndevice {\nnet {\nhost: 10.1.0.9\n}\n}/", r"s/^net {/&\ntls: required/", NEEDS_KEY),
+    ("quorum.device.votes", r"s/votes: 2/votes: 4/; s/^quorum {/&\ndevice {\nnet {\nhost: 10.1.0.9\n}\n}/", r"s/device {/&\nvotes: 2/", QUORATE),
+    ("quorum.device.net.tls", r"s/^quorum {/&\ndevice {\nnet {\nhost: 10.1.0.9\n}\n}/", r"s/net {/&\ntls: required/", NEEDS_KEY),
     ("nodelist.node.nodeid", "", "s/nodeid: 1/nodeid: 7/", "crm_node -i | grep 7"),
     ("nodelist.node.name", "", "s/name: a/name: z/", "crm_node -n | grep z"),
     ("nodelist.node.quorum_votes", "", MAJORITY, QUORATE),
@@ -46,7 +46,10 @@ const ROWS: &[(&str, &str, &str, &str)] = &[
 const ELSEWHERE: &[(&str, &str)] = &[
     ("totem.consensus", "a_peer_that_proposes_a_view_without_this_node_is_given_up_after_consensus"),
     ("quorum.two_node", "two_node_lets_wait_for_all_be_turned_off_in_a_pair"),
-    ("quorum.last_man_standing", "the_last_node_standing_goes_on_and_is_fenced_by_a_majority_that_restarts_without_it"),
+    (
+        "quorum.last_man_standing",
+        "the_last_node_standing_goes_on_and_is_fenced_by_a_majority_that_restarts_without_it",
+    ),
     ("quorum.device.net.host", "a_witness_votes_again_after_a_change_of_the_token"),
     ("quorum.device.disk.device", "a_witness_votes_again_after_a_change_of_the_token"),
     ("system.sched_rr", "only_the_calling_thread_gets_the_priority"),
@@ -55,7 +58,12 @@ const ELSEWHERE: &[(&str, &str)] = &[
 fn rows() -> Vec<[String; 4]> {
     let link = |link| {
         let set = format!(r"s/name: a/&\nring{link}_addr: 10.1.0.2/");
-        [format!("nodelist.node.ring{link}_addr"), String::new(), set, "ss -uln | grep 10.1.0.2:5405".to_owned()]
+        [
+            format!("nodelist.node.ring{link}_addr"),
+            String::new(),
+            set,
+            "ss -uln | grep 10.1.0.2:5405".to_owned(),
+        ]
     };
     ROWS.iter().map(|row| <[&str; 4]>::from(*row).map(str::to_owned)).chain((1..8).map(link)).collect()
 }
@@ -63,8 +71,10 @@ fn rows() -> Vec<[String; 4]> {
 #[test]
 fn every_implemented_key_has_a_test() {
     let implemented = COROSYNC_KEYS.iter().filter(|keys| keys.is_implemented());
-    let implemented = implemented.flat_map(|keys| keys.names().map(|name| format!("{}.{name}", keys.section())));
-    let tested = rows().into_iter().map(|[key, ..]| key).chain(ELSEWHERE.iter().map(|(key, _)| key.to_string()));
+    let implemented =
+        implemented.flat_map(|keys| keys.names().map(|name| format!("{}.{name}", keys.section())));
+    let tested =
+        rows().into_iter().map(|[key, ..]| key).chain(ELSEWHERE.iter().map(|(key, _)| key.to_string()));
     assert_eq!(BTreeSet::from_iter(implemented), BTreeSet::from_iter(tested));
 }
 
@@ -75,7 +85,10 @@ fn the_value_of_each_key_changes_the_outcome() {
     }
     let lab = TestLab::pair("settings");
     let hosts = r"127.0.0.2 both\n::1 both\n10.1.0.3 peer3\nfd00::3 peer3\n10.1.0.4 peer4\nfd00::4 peer4\n";
-    lab.inside("a", &format!("printf '{hosts}' >> /etc/hosts; mkdir -p /etc/corosync; lockstep cluster keygen /run/key"));
+    lab.inside(
+        "a",
+        &format!("printf '{hosts}' >> /etc/hosts; mkdir -p /etc/corosync; lockstep cluster keygen /run/key"),
+    );
     let succeeds = |script: &str, command: &str| {
         kill(&lab, "a");
         lab.inside("a", &format!("rm -rf /var/lib/corosync; : > /run/dog; sed '{script}' > /etc/corosync/corosync.conf <<END\n{BASE}\nEND"));

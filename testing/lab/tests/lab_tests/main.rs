@@ -3,6 +3,7 @@
 mod cib;
 mod cluster;
 mod cluster_changes;
+mod cluster_settings;
 mod cluster_stop;
 mod cluster_waits;
 mod faults;

@@ -57,6 +57,7 @@ impl Membership {
         let gone = || own.members(|entry| entry.is_gone).map(|member| (member.node, member));
         let peer = |heartbeat: Heartbeat| {
             let peer = Peer {
+                heard_since: now,
                 expires_at: now + PAUSE,
                 heartbeat,
                 refuses_since: None,

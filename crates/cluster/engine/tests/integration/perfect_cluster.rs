@@ -23,6 +23,8 @@ pub struct Cluster {
     /// For the nodes that start from now on.
     pub config: Config,
     pub now: Instant,
+    /// Heartbeats from the first to the second are lost.
+    pub cuts: Vec<(NodeId, NodeId)>,
     pub nodes: BTreeMap<NodeId, (Membership, WriteLease)>,
 }
 
@@ -32,7 +34,7 @@ impl Cluster {
     }
 
     pub fn with(config: Config, running: &[NodeId]) -> Self {
-        let mut cluster = Self { config, now: Instant(1), nodes: BTreeMap::new() };
+        let mut cluster = Self { config, now: Instant(1), cuts: Vec::new(), nodes: BTreeMap::new() };
         running.iter().for_each(|node| cluster.start(*node));
         cluster
     }
@@ -52,9 +54,12 @@ impl Cluster {
             membership.handle(self.now, Event::Persisted(membership.last_write_view()), &mut actions);
             for action in actions {
                 match action {
-                    Action::Send(it) => {
-                        events.extend(self.nodes.keys().map(|to| (*to, Event::Heartbeat(it.clone()))))
-                    }
+                    Action::Send(it) => events.extend(
+                        self.nodes
+                            .keys()
+                            .filter(|to| !self.cuts.contains(&(node, **to)))
+                            .map(|to| (*to, Event::Heartbeat(it.clone()))),
+                    ),
                     Action::WriteLease(lease) => self.nodes.get_mut(&node).unwrap().1 = lease,
                     Action::Install { .. } => {}
                 }

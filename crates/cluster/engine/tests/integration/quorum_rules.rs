@@ -1,7 +1,7 @@
 //! Tie breakers, `last_man_standing`, members whose settings differ, and a daemon that is replaced.
 
 use cluster_engine::{Config, Event, Membership, Mismatch};
-use cluster_format::{QuorumRule, TieBreaker};
+use cluster_format::{Heartbeat, PeerEntry, QuorumRule, TieBreaker};
 
 use crate::perfect_cluster::{Cluster, TOKEN, config};
 
@@ -101,4 +101,46 @@ fn a_successor_goes_on_in_the_same_view_after_a_pause_that_was_announced() {
     cluster.nodes.insert(1, (Membership::resume(config(3), cluster.now, checkpoint), Default::default()));
     assert_eq!(cluster.writers(), [1, 2, 3]);
     assert!(cluster.nodes.values().all(|(node, _)| *node.view() == view && node.longest_token() == TOKEN));
+}
+
+#[test]
+fn a_peer_that_proposes_a_view_without_this_node_is_given_up_after_consensus() {
+    for (consensus, has_left) in [(TOKEN / 2, true), (TOKEN * 5, false)] {
+        let mut cluster = Cluster::with(Config { consensus, ..config(2) }, &[1, 2]);
+        assert_eq!(cluster.writers(), [1, 2]);
+        let (me, peer) = (cluster.nodes[&1].0.me(), cluster.nodes.remove(&2).unwrap().0);
+        let entry = |member| PeerEntry {
+            member,
+            is_reachable: true,
+            is_proposed: member != me,
+            ..PeerEntry::default()
+        };
+        for _ in 0..10 {
+            cluster.now = cluster.now + TOKEN / 10;
+            let (from, view, entries) = (peer.me(), peer.view().id, vec![entry(me), entry(peer.me())]);
+            cluster.handle(
+                1,
+                Event::Heartbeat(Heartbeat {
+                    from,
+                    view,
+                    entries,
+                    sent_ns: cluster.now.0,
+                    ..Heartbeat::default()
+                }),
+            );
+        }
+        assert_eq!(cluster.nodes[&1].0.view().members == [me], has_left);
+    }
+}
+
+#[test]
+fn a_newcomer_that_only_one_member_hears_does_not_displace_the_other() {
+    let mut cluster = Cluster::with(config(3), &[2, 3]);
+    assert_eq!(cluster.writers(), [2, 3]);
+    cluster.cuts = vec![(1, 3)];
+    cluster.start(1);
+    assert_eq!(cluster.writers(), [2, 3]);
+    cluster.cuts.clear();
+    cluster.writers();
+    assert_eq!(cluster.writers(), [1, 2, 3]);
 }

@@ -41,3 +41,24 @@ fn a_quorum_ends_a_sole_view() {
     assert_eq!(cluster.writers(), [1, 2]);
     assert!(cluster.nodes.values().all(|(node, _)| !node.is_sole()));
 }
+
+#[test]
+fn a_majority_that_starts_within_earshot_of_a_sole_view_does_not_write_beside_it() {
+    let mut cluster = Cluster::new(3, false, &[3]);
+    cluster.handle(3, Event::OthersOff);
+    assert_eq!(cluster.writers(), [3]);
+    cluster.cuts = vec![(1, 3), (2, 3)];
+    [1, 2].into_iter().for_each(|node| cluster.start(node));
+    assert_eq!(cluster.writers(), [3]);
+    cluster.cuts.clear();
+    assert_eq!(cluster.writers(), [1, 2, 3]);
+}
+
+#[test]
+fn one_of_two_does_not_get_to_fence_a_peer_that_it_hears() {
+    let mut cluster = Cluster::new(2, false, &[2]);
+    cluster.handle(2, Event::OthersOff);
+    cluster.cuts = vec![(1, 2)];
+    cluster.start(1);
+    assert!(cluster.writers() == [2] && !cluster.nodes[&1].0.may_fence());
+}

@@ -229,6 +229,7 @@ impl Node {
         let is_unseen = |id: &NodeId| absences.get(id).is_some_and(super::AbsenceState::is_unseen);
         options.is_fencing_enabled
             && options.fences_unseen_nodes
+            && !options.is_in_maintenance
             && self.names().any(|(id, name)| is_unseen(&id) && self.can_fence(&name))
     }
 

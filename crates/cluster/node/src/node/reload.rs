@@ -201,8 +201,10 @@ impl Node {
         let hash = Sha256::new_with_prefix(ticket.to_be_bytes())
             .chain_update(configured.key.unwrap_or_default())
             .finalize();
-        let fingerprint =
-            Fingerprint { settings: configured.settings.digest(), key: std::array::from_fn(|at| hash[at]) };
+        let fingerprint = Fingerprint {
+            settings: configured.settings.shared_digest(),
+            key: std::array::from_fn(|at| hash[at]),
+        };
         let mut prepared = self.reloader.prepared();
         if prepared.is_some() {
             return Err(StepError::Busy);

@@ -29,6 +29,8 @@ pub(super) enum Obstacle {
         "this partition needs the witness's vote, which the change would interrupt; bring back another node first"
     )]
     LosesWitness,
+    #[error("the witness could then give the absent nodes a quorum; stop it first, or bring them back")]
+    FreesWitness,
 }
 
 fn name_in(settings: &Settings, id: NodeId) -> Option<&str> {
@@ -77,6 +79,13 @@ pub(super) fn check_members(
     let would_keep_lease =
         |with_witness| membership.would_keep_lease(now, &new.settings.config(), with_witness);
     let location = |settings: &Settings| settings.witness.as_ref().map(|witness| witness.location.clone());
+    let absent = absences.keys().copied().chain([WITNESS]);
+    if location(&old) != location(&new.settings)
+        && state.backend.has_witness(now)
+        && old.config().rule.is_quorum(absent)
+    {
+        return Err(Obstacle::FreesWitness);
+    }
     let is_same = old.digest() == new.settings.digest();
     let keeps_witness = location(&old) == location(&new.settings)
         && match location(&old) {

@@ -28,13 +28,17 @@ impl Coordinator {
         is_over: &Arc<AtomicBool>,
     ) {
         let view: WireViewId = wire_view_id(membership.view);
-        for (name, addresses) in &membership.members {
-            let (name, addresses, channels) = (name.clone(), addresses.clone(), Arc::clone(&self.channels));
+        for name in membership.members.keys() {
+            let (name, node, channels) = (name.clone(), Arc::clone(&self.node), Arc::clone(&self.channels));
             let (inbox, is_over) = (inbox.clone(), Arc::clone(is_over));
             std::thread::spawn(move || {
-                for address in addresses.iter().cycle().take_while(|_| !is_over.load(Relaxed)) {
+                for attempt in (0_usize..).take_while(|_| !is_over.load(Relaxed)) {
+                    // A reload may have changed them.
+                    let addresses = node.membership().members.remove(&name).unwrap_or_default();
+                    let address = attempt.checked_rem(addresses.len()).map(|link| addresses[link]);
                     // Only the membership protocol decides that an unreachable member is lost.
-                    let ended: io::Result<()> = follow(&name, *address, &channels, view, &inbox);
+                    let ended =
+                        address.map_or(Ok(()), |address| follow(&name, address, &channels, view, &inbox));
                     let is_refused: bool = ended.is_err_and(|why| tls::Error::within(&why).is_some());
                     std::thread::sleep(if is_refused { TLS_RETRY_INTERVAL } else { RECONNECT_INTERVAL });
                 }
