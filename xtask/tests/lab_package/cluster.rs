@@ -25,8 +25,14 @@ fn a_shared_file_system_survives_upgrade_and_reboots() {
     alpha.start_writers("shared");
     bravo.start_writers("shared");
 
-    let expected =
-        ["\nupgraded: DRBD", "\nupgraded: GFS2 on /dev/drbd0", "not upgraded: cluster daemon", "to do:"];
+    alpha.run("cd /etc/corosync; cp corosync.conf /run/; printf 'totem {\\nconsensus: 9999\\n}\\n' >> corosync.conf");
+    let expected = [
+        "\nupgraded: DRBD",
+        "\nupgraded: GFS2 on /dev/drbd0",
+        "not upgraded: cluster daemon",
+        "changed on disk",
+        "to do:",
+    ];
     alpha.expect(INSTALL, 0, &expected);
     alpha.writers_progress("shared");
     // The old cluster daemon still runs its agents, although its file is gone.
@@ -37,6 +43,9 @@ fn a_shared_file_system_survives_upgrade_and_reboots() {
         "export LOCKSTEP_RUN=/run/other; old=/proc/$(systemctl show --value -p MainPID corosync)/exe
         $old drbdsetup new-resource r; drbdsetup down r; lockstep drbd stop",
     );
+    alpha.expect("cp /run/corosync.conf /etc/corosync/; lockstep upgrade", 0, &["upgraded: cluster daemon"]);
+    alpha.writers_progress("shared");
+    bravo.writers_progress("shared");
 
     // The fence device cannot be reached: if a node left uncleanly, the other's writer would block.
     let order = [

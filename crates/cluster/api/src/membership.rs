@@ -17,7 +17,7 @@ pub enum Request {
     CancelWaitForAll,
     /// All members are to read corosync.conf and the key again.
     Reload,
-    /// The daemon is to execute the installed binary, which reads its state up to this version. Success closes the connection.
+    /// The daemon is to execute the installed binary, which reads this version of its state. Success closes the connection.
     Upgrade {
         reads_format: u32,
     },

@@ -12,6 +12,7 @@ mod lockspace;
 mod lockspace_membership;
 mod manager;
 mod midcomms;
+mod pairs;
 mod plock;
 mod resource;
 

@@ -7,6 +7,7 @@ mod name;
 mod packet;
 mod plock;
 mod rcom;
+mod stored;
 
 pub use name::{NAME_BYTES_MAX, directory_node, lockspace_id, name_hash, name_with_hash};
 pub use packet::{Body, LockState, Malformed, Message, MessageKind, PACKET_BYTES_MAX, Packet};

@@ -57,7 +57,7 @@ enum Command {
     },
     /// Switch the running daemon to the installed binary; no resource moves, and no node sees a change
     ///
-    /// `lockstep upgrade` runs this. It is refused while this node has a lockspace, as for a shared GFS2.
+    /// `lockstep upgrade` runs this. Shared GFS2 file systems stay mounted.
     Upgrade,
     /// Generate the cluster's key; copy it to all nodes and the witness
     Keygen {

@@ -50,6 +50,8 @@ pub enum DaemonError {
     #[error(transparent)]
     TokenStore(#[from] TokenStoreError),
     #[error(transparent)]
+    Resume(#[from] upgrade::ResumeError),
+    #[error(transparent)]
     ViewStore(#[from] ViewStoreError),
     #[error(transparent)]
     WitnessDisk(#[from] WitnessDiskError),
@@ -96,7 +98,7 @@ pub fn run_node(has_corosync: bool, has_dlm_controld: bool) -> Result<(), Daemon
         .transpose()?;
     let (codec, is_real_time) = (Arc::new(codec), settings.is_real_time);
     real_time::lock_memory();
-    let record = upgrade::Record::take();
+    let record = upgrade::Record::take()?;
     // A running node does not need the disk, and must not end for want of it.
     if let Some(device) = witness_disk::device(&settings).filter(|_| !has_corosync && record.is_none()) {
         WitnessDisk::check(device)?;
@@ -118,7 +120,7 @@ pub fn run_node(has_corosync: bool, has_dlm_controld: bool) -> Result<(), Daemon
         }
     };
     let resources = ResourceService::new(Arc::clone(&node), Arc::clone(&channels), Arc::clone(&dlm))?;
-    record.into_iter().for_each(|record| record.resume(&node, &resources, &dlm));
+    record.map(|record| record.resume(&node, &resources, &dlm)).transpose()?;
     if !has_corosync {
         // Not joined at shutdown, because a hung disk would block it.
         let node = Arc::clone(&node);

@@ -13,9 +13,11 @@ mod protocol;
 mod reachability;
 mod report;
 mod send_queue;
+mod succession;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{IpAddr, TcpListener};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -37,6 +39,7 @@ pub use controld::{ClusterInfo, ClusterInfoError};
 use protocol::ProtocolError;
 use reachability::Reachability;
 use send_queue::SendQueue;
+pub use succession::{LockObstacle, LockSnapshot};
 
 /// The interval for repeating recovery requests, retrying connections and renewing the clients' write leases.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
@@ -69,6 +72,8 @@ pub struct DlmService {
     write_lease: Box<dyn Fn() -> (u64, u64) + Send + Sync>,
     tls: PeerTls,
     admission: Arc<Admission>,
+    /// The clients' threads are to stop between two requests.
+    is_parking: AtomicBool,
     state: Mutex<State>,
     /// Wakes the threads that wait for a change in what this node reports about its lockspaces.
     changed: Condvar,
@@ -105,6 +110,8 @@ struct State {
     /// Nodes to which a connection attempt is in progress, and whether it may do without TLS.
     connecting: BTreeSet<(NodeId, bool)>,
     clients: BTreeMap<ClientId, SendQueue>,
+    /// How many of their threads have stopped between two requests.
+    parked: usize,
     /// The process id of each client.
     pids: BTreeMap<ClientId, u32>,
     /// Lockspaces joined with `dlm_tool join`, and the placeholder client that holds each.
@@ -174,6 +181,7 @@ impl DlmService {
             understood: BTreeMap::new(),
             connecting: BTreeSet::new(),
             clients: BTreeMap::new(),
+            parked: 0,
             pids: BTreeMap::new(),
             pinned: BTreeMap::new(),
             last_id: 0,
@@ -188,6 +196,7 @@ impl DlmService {
             write_lease,
             tls,
             admission: Arc::default(),
+            is_parking: AtomicBool::new(false),
             state,
             changed,
         })

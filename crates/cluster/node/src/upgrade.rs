@@ -1,7 +1,8 @@
-//! Replaces the daemon with the installed binary, in the same process, without a change of membership or of resources.
+//! Replaces the daemon with the installed binary, in the same process, without a change of membership, resources or locks.
 //!
 //! The daemon announces a pause, waits for a moment without work in progress, writes its state to a file and executes the new binary.
 
+use std::convert::Infallible;
 use std::ffi::OsStr;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
@@ -11,22 +12,22 @@ use std::process::Command;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use cluster_api::dlm::admin as locks;
 use cluster_api::membership::{Reply, Request, Status};
 use cluster_controller::ExecutorSnapshot;
+use cluster_engine::dlm::Manager;
 use os::atomic_file::{self, Durability};
 use rustix::process::{Pid, WaitOptions, waitpid};
 use serde::{Deserialize, Serialize};
 
 use crate::client::{CallError, call_daemon};
 use crate::configured::{ConfigurationError, Configured};
-use crate::dlm::DlmService;
+use crate::dlm::{DlmService, LockObstacle, LockSnapshot};
 use crate::node::{Node, NodeObstacle, NodeSnapshot};
 use crate::resources::{ResourceObstacle, ResourceService, check_stored_cib};
 use crate::token_store;
 use crate::view_store::ViewStore;
 
-/// The version of the record. A later release reads all earlier ones.
+/// The version of the record. A daemon hands over only to a binary that asks for this one.
 const FORMAT: u32 = 1;
 
 /// How long the daemon waits for a calm moment, and a client for the successor.
@@ -37,14 +38,17 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
 
 #[derive(Deserialize, Serialize)]
-pub struct Record {
-    format: u32,
+pub struct Record<M> {
     /// Only the same process may go on as the same member. Any other may have missed votes that were given since.
     pid: u32,
     node: NodeSnapshot,
     resources: ExecutorSnapshot,
-    runs_lock_manager: bool,
+    locks: LockSnapshot<M>,
 }
+
+#[derive(Debug, thiserror::Error)]
+#[error("cannot take over from the previous daemon: {0}")]
+pub struct ResumeError(#[from] io::Error);
 
 #[derive(Debug, thiserror::Error)]
 pub enum UpgradeError {
@@ -52,8 +56,8 @@ pub enum UpgradeError {
     Node(#[from] NodeObstacle),
     #[error(transparent)]
     Resources(#[from] ResourceObstacle),
-    #[error("the lock manager is in use ({}), and its locks cannot be handed over", .0.join(", "))]
-    Lockspaces(Vec<String>),
+    #[error(transparent)]
+    Locks(#[from] LockObstacle),
     #[error(transparent)]
     Configuration(#[from] ConfigurationError),
     #[error("{0}")]
@@ -121,7 +125,7 @@ pub fn hand_over(
     dlm: &DlmService,
 ) -> UpgradeError {
     let Ok(_only) = ONE_AT_A_TIME.try_lock() else { return UpgradeError::Busy };
-    if let Err(why) = check(reads_format, node, dlm) {
+    if let Err(why) = check(reads_format, node) {
         return why;
     }
     node.announce_pause(true);
@@ -136,40 +140,32 @@ pub fn hand_over(
     }
 }
 
-fn check(reads_format: u32, node: &Node, dlm: &DlmService) -> Result<(), UpgradeError> {
-    if reads_format < FORMAT {
+fn check(reads_format: u32, node: &Node) -> Result<(), UpgradeError> {
+    if reads_format != FORMAT {
         return Err(UpgradeError::Format);
     }
-    node.check_succession(&Configured::read(Path::new("/"))?)?;
-    let used = dlm.used_lockspaces();
-    if used.is_empty() { Ok(()) } else { Err(UpgradeError::Lockspaces(used)) }
+    Ok(node.check_succession(&Configured::read(Path::new("/"))?)?)
 }
 
-/// The locks are taken in the order in which the services call each other.
-fn attempt(
-    node: &Node,
-    resources: &ResourceService,
-    dlm: &DlmService,
-) -> Result<std::convert::Infallible, UpgradeError> {
-    let failure = resources.freeze(|resources| {
-        dlm.freeze(|runs_lock_manager| {
-            node.freeze(|node| {
-                execute(&Record {
-                    format: FORMAT,
-                    pid: std::process::id(),
-                    node,
-                    resources,
-                    runs_lock_manager,
-                })
+fn attempt(node: &Node, resources: &ResourceService, dlm: &DlmService) -> Result<Infallible, UpgradeError> {
+    // The lock manager's clients wait only for an attempt that is likely to succeed.
+    resources.freeze(drop)?;
+    node.freeze(drop)?;
+    dlm.check_succession()?;
+    // The locks are taken in the order in which the services call each other.
+    let failure = dlm.park(|| {
+        resources.freeze(|resources| {
+            dlm.freeze(|locks| {
+                node.freeze(|node| execute(&Record { pid: std::process::id(), node, resources, locks }))
             })
         })
     });
-    let Err(why) = failure?.map_err(UpgradeError::Lockspaces)??;
+    let Err(why) = failure???;
     let _ = std::fs::remove_file(path());
     Err(why.into())
 }
 
-fn execute(record: &Record) -> io::Result<std::convert::Infallible> {
+fn execute(record: &Record<&Manager>) -> io::Result<Infallible> {
     let link = std::fs::read_link("/proc/self/exe")?;
     let bytes = link.as_os_str().as_bytes();
     let program = OsStr::from_bytes(bytes.strip_suffix(b" (deleted)").unwrap_or(bytes));
@@ -181,32 +177,39 @@ fn execute(record: &Record) -> io::Result<std::convert::Infallible> {
     Err(failure)
 }
 
-impl Record {
+impl Record<Manager> {
     /// The record that this process has written before it executed this binary, if any.
-    pub fn take() -> Option<Self> {
-        let bytes = std::fs::read(path()).ok()?;
-        std::fs::remove_file(path()).ok()?;
-        let record: Self = serde_json::from_slice(&bytes).inspect_err(|why| log_damage(why)).ok()?;
-        (record.format <= FORMAT && record.pid == std::process::id()).then_some(record)
+    ///
+    /// # Errors
+    /// If it is damaged. The process must then end, because it may hold the sockets of the lock manager's clients.
+    pub fn take() -> Result<Option<Self>, ResumeError> {
+        let bytes = match std::fs::read(path()) {
+            Err(why) if why.kind() == io::ErrorKind::NotFound => return Ok(None),
+            read => read?,
+        };
+        std::fs::remove_file(path())?;
+        let record: Self = serde_json::from_slice(&bytes).map_err(io::Error::from)?;
+        Ok((record.pid == std::process::id()).then_some(record))
     }
 
     /// Call it before the daemon's threads start.
-    pub fn resume(self, node: &Node, resources: &Arc<ResourceService>, dlm: &Arc<DlmService>) {
+    ///
+    /// # Errors
+    /// If the record is damaged, or the lock manager cannot listen again.
+    pub fn resume(
+        self,
+        node: &Node,
+        resources: &Arc<ResourceService>,
+        dlm: &Arc<DlmService>,
+    ) -> Result<(), ResumeError> {
         reap_children();
-        if let Err(why) = node.resume(self.node) {
-            return log_damage(&why);
-        }
+        node.resume(self.node).map_err(io::Error::other)?;
         resources.resume(self.resources);
-        if self.runs_lock_manager {
-            // The monitor of the `controld` resource reports a failure.
-            dlm.handle_request(locks::Request::Start);
-        }
+        // SAFETY: the record is this process's, and is used once.
+        unsafe { dlm.resume(self.locks) }?;
         tracing::info!("the cluster daemon was upgraded");
+        Ok(())
     }
-}
-
-fn log_damage(why: &dyn std::error::Error) {
-    tracing::error!(%why, "cannot read the previous daemon's state; starting as after a crash");
 }
 
 /// The previous daemon's monitors may still have been running.

@@ -95,8 +95,8 @@ fn a_reload_changes_timeouts_links_and_the_key_on_all_members_or_on_none() {
 }
 
 #[test]
-fn gfs2_stays_mounted_while_a_pair_grows_and_a_dead_node_is_replaced() {
-    if !can_run("gfs2_stays_mounted_while_a_pair_grows_and_a_dead_node_is_replaced") {
+fn gfs2_stays_mounted_while_a_pair_grows_is_upgraded_and_has_a_dead_node_replaced() {
+    if !can_run("gfs2_stays_mounted_while_a_pair_grows_is_upgraded_and_has_a_dead_node_replaced") {
         return;
     }
     let file = tempfile::NamedTempFile::new().unwrap();
@@ -124,6 +124,13 @@ fn gfs2_stays_mounted_while_a_pair_grows_and_a_dead_node_is_replaced() {
     lab.inside("a", "rm /etc/corosync/authkey && lockstep cluster keygen");
     ["b", "c"].into_iter().for_each(|server| copy_files(&lab, "a", server));
     lab.inside("c", RELOAD);
+
+    lab.inside("b", "setsid flock /clustered/held sleep 1000 > /dev/null 2>&1 < /dev/null &");
+    lab.wait_until(TIMEOUT, "a", "! flock -n /clustered/held true");
+    for server in ["a", "b", "c", "b"] {
+        lab.inside(server, "lockstep cluster upgrade && ls /clustered");
+        lab.expect_status("c", "flock -n /clustered/held true", 1);
+    }
 
     kill(&lab, "c");
     await_members(&lab, "a", 2);
@@ -260,8 +267,6 @@ fn an_upgrade_of_the_daemon_moves_no_resource_and_forgets_no_failure() {
         assert_eq!(lab.inside("b", &unchanged), before);
     }
     lab.inside("a", "test $(grep -c 'was upgraded' /var/log/cluster) = 2 && ! test -e /run/asked");
-    lab.inside("b", "dlm_tool join space");
-    assert!(lab.expect_status("b", "lockstep cluster upgrade", 1).contains("in use (space)"));
     edit(&lab, &["a"], "s/token: .*/token: 2000/");
     assert!(lab.expect_status("a", "lockstep cluster upgrade", 1).contains("has changed on disk"));
     // The monitors run, and the failure on `a` still counts.

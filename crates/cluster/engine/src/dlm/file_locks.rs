@@ -4,9 +4,10 @@ use cluster_api::dlm::admin::PlockStatus;
 use cluster_api::dlm::{FileRange, PlockResult};
 use cluster_format::NodeId;
 use cluster_format::dlm::Plock;
+use serde::{Deserialize, Serialize};
 
 /// The granted locks on one file. No two of them conflict.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub(super) struct FileLocks(Vec<Plock>);
 
 pub(super) fn is_same_owner(one: &Plock, other: &Plock) -> bool {

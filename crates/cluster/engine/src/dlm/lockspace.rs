@@ -15,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use cluster_api::dlm::{FileRange, Flags, LockResult, Lvb, Mode, PlockOp, PlockResult};
 use cluster_format::NodeId;
 use cluster_format::dlm::{Message, MessageKind, NAME_BYTES_MAX, PlockMessage, Rcom};
+use serde::{Deserialize, Serialize};
 
 use super::manager::ClientId;
 use super::plock::Plocks;
@@ -73,15 +74,17 @@ pub enum LockError {
 ///
 /// Only a resource's master grants locks on it. The state of a lock is either in the master's queues or, on
 /// its owner's node if that is not the master, in a process copy.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct Lockspace {
     me: NodeId,
     members: Vec<NodeId>,
     locks: BTreeMap<u32, Lkb>,
+    #[serde(with = "super::pairs")]
     rsbs: BTreeMap<Vec<u8>, Rsb>,
     last_lock_id: u32,
     plocks: Plocks,
     slots: Slots,
+    #[serde(skip)]
     recovering: Option<Recovering>,
     /// This node's recovery progress (`DLM_RS_…`).
     recovery_status: u32,
@@ -103,7 +106,7 @@ pub struct Lockspace {
 }
 
 /// A lock known to this node (`struct dlm_lkb`): a local lock, or the master copy of another node's lock.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Deserialize, Serialize)]
 struct Lkb {
     name: Vec<u8>,
     owner: NodeId,
@@ -128,7 +131,7 @@ struct Lkb {
 }
 
 /// A resource known to this node (`struct dlm_rsb`). It also serves as the directory entry.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Deserialize, Serialize)]
 struct Rsb {
     master: Master,
     /// The resource's lock queues, which are empty unless this node is the master.
@@ -136,7 +139,7 @@ struct Rsb {
 }
 
 /// The master of a resource, as far as this node knows.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Deserialize, Serialize)]
 enum Master {
     At(NodeId),
     /// The master is being looked up on behalf of the lock with id `first`. The locks in `others` wait for

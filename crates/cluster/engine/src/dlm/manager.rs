@@ -11,6 +11,7 @@ use cluster_api::dlm::admin::{LockspaceReport, LockspaceStatus, MembersChange, P
 use cluster_api::dlm::{ClientEvent, ClientRequest};
 use cluster_format::NodeId;
 use cluster_format::dlm::{Body, Packet, RcomBody, lockspace_id};
+use serde::{Deserialize, Serialize};
 
 use super::lockspace::{Effect, Lockspace};
 use super::lockspace_membership::LockspaceCommand;
@@ -43,7 +44,7 @@ pub enum Output {
 /// [`retry`](Self::retry) periodically, and performs the [`Output`]s. Requests that arrive while a lockspace
 /// is stopped or recovering are deferred in order. The locks of a client that dies while it needs recovery
 /// are never released one by one: the node leaves the lockspace instead.
-#[derive(Debug)]
+#[derive(Debug, Deserialize, Serialize)]
 pub struct Manager {
     me: NodeId,
     has_kernel_peers: bool,
@@ -54,7 +55,7 @@ pub struct Manager {
 }
 
 /// One DLM lockspace on this node, together with its membership state and the local processes that use it.
-#[derive(Debug)]
+#[derive(Debug, Deserialize, Serialize)]
 struct LockspaceEntry {
     id: u32,
     lockspace: Lockspace,
@@ -81,7 +82,7 @@ struct LockspaceEntry {
     group: GroupLink,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Deserialize, Serialize)]
 struct Client {
     has_joined: bool,
     /// Whether the client writes to shared storage, so that other nodes must recover the data that it was
@@ -351,6 +352,12 @@ impl Manager {
     /// Whether the node has no lockspaces and has closed all sessions with its peers.
     pub fn is_idle(&self) -> bool {
         self.lockspaces.is_empty() && self.midcomms.is_empty()
+    }
+
+    /// Whether serializing loses nothing, because no lockspace is recovering. A daemon's successor reads that form, so a
+    /// change of any field in it needs a new version of the hand-over record.
+    pub fn is_serializable(&self) -> bool {
+        self.lockspaces.values().all(|entry| entry.lockspace.is_running())
     }
 
     /// Repeats unanswered recovery requests and unacknowledged packets, and limits the unused resources. Call it

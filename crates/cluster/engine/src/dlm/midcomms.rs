@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 
 use cluster_format::NodeId;
 use cluster_format::dlm::{Body, Packet};
+use serde::{Deserialize, Serialize};
 
 /// The number of retransmission timer ticks for which a packet may stay unacknowledged before it is sent
 /// again.
@@ -16,7 +17,7 @@ const FIN_TIMEOUT_POLLS: u32 = 50;
 
 /// The sequence numbers and unacknowledged packets for one peer (`struct midcomms_node`). It lives for as
 /// long as the two nodes share a lockspace.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct MidcommsNode {
     me: NodeId,
     /// Packets that were sent but not yet acknowledged, oldest first.

@@ -10,19 +10,21 @@ use cluster_api::dlm::admin::PlockStatus;
 use cluster_api::dlm::{FileRange, PlockOp, PlockResult};
 use cluster_format::NodeId;
 use cluster_format::dlm::{Plock, PlockKind, PlockMessage, directory_node, name_hash};
+use serde::{Deserialize, Serialize};
 
 use super::file_locks::{FileLocks, busy, plock_of, plock_status};
 use super::lockspace::Effect;
 use super::manager::ClientId;
 
 /// One node's POSIX lock state in a lockspace, both as a requester and as the master of some files.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Deserialize, Serialize)]
 pub(super) struct Plocks {
     me: NodeId,
     members: Vec<NodeId>,
     /// Since the last membership change, all members have reported their POSIX locks to the new masters.
     is_recovered: bool,
     /// The locks that local clients hold, by client and file.
+    #[serde(with = "super::pairs")]
     local: BTreeMap<(ClientId, u64), FileLocks>,
     /// This node's POSIX lock requests that the master has not answered yet, by request id.
     pending: BTreeMap<u64, PendingRequest>,
@@ -36,7 +38,7 @@ pub(super) struct Plocks {
     deferred: Vec<(NodeId, PlockMessage)>,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Deserialize, Serialize)]
 struct PendingRequest {
     client: ClientId,
     /// The client's id for the request, or `None` if the client has disconnected.
@@ -45,7 +47,7 @@ struct PendingRequest {
     message: PlockMessage,
 }
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
 struct MasteredFile {
     locks: FileLocks,
     waiting: Vec<(NodeId, PlockMessage)>,

@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 
 use cluster_api::dlm::{Flags, LVB_BYTES, Lksb, LockResult, Lvb, Mode};
 use cluster_format::NodeId;
+use serde::{Deserialize, Serialize};
 
 /// Identifies a lock on its master: the owner's node and the master's lock id.
 pub type LockId = (NodeId, u32);
 
 /// The modes, flags and value block of one lock (part of `struct dlm_lkb`).
-#[derive(Clone, Debug, Eq, PartialEq)]
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Lock {
     pub id: LockId,
     /// The granted mode, or `None` while a new request waits.
@@ -110,7 +111,7 @@ pub enum Callback {
 ///
 /// Only the resource's master keeps them. Each operation returns its own result and appends the [`Callback`]s
 /// for other locks to `out`. The granted modes of all locks are always compatible with each other.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub struct LockQueues {
     granted: Vec<Lock>,
     converting: Vec<Lock>,

@@ -214,6 +214,17 @@ impl Cluster {
         }
     }
 
+    /// Hands the node's state to a successor, whose connections are new.
+    fn upgrade(&mut self, id: u32) {
+        let manager = &mut self.node(id).manager;
+        if manager.is_serializable() {
+            let successor: Manager = serde_json::from_slice(&serde_json::to_vec(manager).unwrap()).unwrap();
+            assert_eq!(format!("{successor:?}"), format!("{manager:?}"));
+            *manager = successor;
+            (1..=self.nodes.len() as u32).for_each(|other| self.reconnect(id, other));
+        }
+    }
+
     fn lose(&mut self, id: u32) {
         if self.nodes.iter().filter(|node| !node.is_off).count() > 1 {
             *self.node(id) = Node { manager: Manager::new(id), clients: BTreeMap::new(), is_off: true };
@@ -308,6 +319,7 @@ proptest! {
                     cluster.decide_without(&[id, which as u32 % 6]);
                 }
                 (18, _) if which < 16 => cluster.node(id).manager.pause(),
+                (22, _) if which < 8 => cluster.upgrade(id),
                 (19..=21, _) => {
                     for _ in 0..which % 12 {
                         cluster.retry();
@@ -360,6 +372,14 @@ proptest! {
 
 /// A node rejoins the lockspace before the others have completed recovery without it. None of its old locks
 /// may remain.
+/// If this fails, keep the old form readable, or raise the version of the daemon's hand-over record.
+#[test]
+fn the_state_that_a_previous_daemon_hands_over_is_read_whole() {
+    let saved: serde_json::Value = serde_json::from_str(include_str!("manager-1.json")).unwrap();
+    let manager: Manager = serde_json::from_value(saved.clone()).unwrap();
+    assert_eq!(serde_json::to_value(&manager).unwrap(), saved);
+}
+
 #[test]
 fn a_node_that_rejoins_at_once_leaves_no_stale_locks() {
     for names in 0..8 {

@@ -1,5 +1,6 @@
 //! DLM packet framing and the lock messages (`DLM_MSG`).
 
+use serde::{Deserialize, Serialize};
 use zerocopy::little_endian::{I32, U16, U32};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
@@ -96,7 +97,7 @@ pub struct Message {
 }
 
 /// The type of a lock message (`DLM_MSG_…`).
-#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 #[repr(u32)]
 pub enum MessageKind {
     /// Asks the resource's master for a new lock.

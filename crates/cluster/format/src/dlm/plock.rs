@@ -3,13 +3,14 @@
 //! The kernel delegates plocks to `dlm_controld`, which broadcasts them over Corosync. Lockstep instead gives
 //! each file a master, like any other resource. The kernel DLM does not understand these packets.
 
+use serde::{Deserialize, Serialize};
 use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::Malformed;
 
 /// A plock request to a file's master, or the master's reply.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct PlockMessage {
     pub kind: PlockKind,
     /// The request id, which the reply repeats.
@@ -18,7 +19,7 @@ pub struct PlockMessage {
 }
 
 /// The type of a plock message.
-#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 #[repr(u32)]
 pub enum PlockKind {
     /// During recovery, reports a lock that the sender holds to the file's new master, which replies with

@@ -18,7 +18,7 @@ use super::{DlmService, RETRY_INTERVAL, Running, State};
 
 /// Why an administrative request was refused.
 #[derive(Debug, thiserror::Error)]
-enum AdminError {
+pub enum AdminError {
     #[error("cannot listen on port {port} of {address}: {source}")]
     Listen { address: IpAddr, port: u16, source: io::Error },
     #[error(transparent)]
@@ -75,20 +75,7 @@ impl DlmService {
         }
     }
 
-    /// Admits no client while `then` runs, which is told whether the lock manager is running.
-    ///
-    /// # Errors
-    /// The lockspaces that this node has.
-    pub fn freeze<T>(&self, then: impl FnOnce(bool) -> T) -> Result<T, Vec<String>> {
-        let state = self.state();
-        if state.manager.is_idle() && state.clients.is_empty() {
-            Ok(then(state.run.is_some()))
-        } else {
-            Err(state.reports.keys().cloned().collect())
-        }
-    }
-
-    fn start(self: &Arc<Self>) -> Result<(), AdminError> {
+    pub(super) fn start(self: &Arc<Self>) -> Result<(), AdminError> {
         if self.is_running() {
             return Ok(());
         }

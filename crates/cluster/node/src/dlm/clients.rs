@@ -1,9 +1,10 @@
 //! The connections of local DLM clients.
 
-use std::io::{BufRead, BufReader};
+use std::io::{self, BufRead, BufReader, Read};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
+use std::time::Duration;
 
 use cluster_api::dlm::{ClientEvent, ClientRequest};
 use cluster_engine::dlm::ClientId;
@@ -12,18 +13,61 @@ use control::frame;
 use super::send_queue::SendQueue;
 use super::{DlmService, State};
 
+/// How soon the thread of an idle client notices that it is to stop.
+const READ_TIMEOUT: Duration = Duration::from_millis(200);
+
+/// A client's socket. Its read timeout counts only between requests.
+struct Requests {
+    stream: UnixStream,
+    may_time_out: bool,
+}
+
+fn is_timeout(why: &io::Error) -> bool {
+    matches!(why.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted)
+}
+
+impl Read for Requests {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        loop {
+            match self.stream.read(buffer) {
+                Err(why) if is_timeout(&why) && !self.may_time_out => {}
+                result => return result,
+            }
+        }
+    }
+}
+
 impl DlmService {
     /// Handles a client's requests until it disconnects, then releases its locks.
     pub(super) fn serve_client(self: &Arc<Self>, pid: u32, stream: UnixStream) {
-        let Ok(own) = stream.try_clone() else { return };
-        let queue = SendQueue::new(Arc::new(OwnedFd::from(own)));
         let mut state = self.state();
-        let mut number: ClientId = state.allocate_id();
-        state.clients.insert(number, queue.clone());
-        state.pids.insert(number, pid);
+        let number = state.allocate_id();
+        let Ok(queue) = state.add_client(number, pid, &stream) else { return };
         drop(state);
-        let mut incoming = BufReader::new(stream);
-        while let Ok(bytes) = frame::receive(&mut incoming, "request", None) {
+        self.follow_client(number, queue, stream);
+    }
+
+    /// Waits for the next request. For an upgrade, the thread stops here if it has read nothing ahead.
+    fn next_request(&self, incoming: &mut BufReader<Requests>) -> Option<Vec<u8>> {
+        while incoming.buffer().is_empty() {
+            self.park_if_asked();
+            incoming.get_mut().may_time_out = true;
+            if !incoming.fill_buf().is_err_and(|why| is_timeout(&why)) {
+                break;
+            }
+        }
+        incoming.get_mut().may_time_out = false;
+        frame::receive(incoming, "request", None).ok()
+    }
+
+    pub(super) fn follow_client(
+        self: &Arc<Self>,
+        mut number: ClientId,
+        queue: SendQueue,
+        stream: UnixStream,
+    ) {
+        let mut incoming = BufReader::new(Requests { stream, may_time_out: false });
+        while let Some(bytes) = self.next_request(&mut incoming) {
             queue.wait_for_space();
             let request: Result<ClientRequest, String> = self.accept_request(&bytes);
             // A batch of locks or unlocks gets one write of replies, and one to each other node.
@@ -91,7 +135,7 @@ impl DlmService {
 }
 
 /// Takes the next request if it has been read completely, and asks for a new lock or releases one.
-fn take_buffered_lock(incoming: &mut BufReader<UnixStream>) -> Option<ClientRequest> {
+fn take_buffered_lock(incoming: &mut BufReader<Requests>) -> Option<ClientRequest> {
     let mut rest: &[u8] = incoming.buffer();
     let request: ClientRequest =
         frame::decode("request", &frame::receive(&mut rest, "request", None).ok()?).ok()?;
@@ -103,6 +147,19 @@ fn take_buffered_lock(incoming: &mut BufReader<UnixStream>) -> Option<ClientRequ
 }
 
 impl State {
+    pub(super) fn add_client(
+        &mut self,
+        client: ClientId,
+        pid: u32,
+        stream: &UnixStream,
+    ) -> io::Result<SendQueue> {
+        stream.set_read_timeout(Some(READ_TIMEOUT))?;
+        let queue = SendQueue::new(Arc::new(OwnedFd::from(stream.try_clone()?)));
+        self.clients.insert(client, queue.clone());
+        self.pids.insert(client, pid);
+        Ok(queue)
+    }
+
     /// False once another connection has resumed the client.
     fn is_connection_of(&self, client: ClientId, queue: &SendQueue) -> bool {
         self.clients.get(&client).is_some_and(|current| current.is_same(queue))

@@ -43,6 +43,11 @@ impl SendQueue {
         self.0.encryptor.is_encrypting()
     }
 
+    /// The socket, unless data is still queued for it.
+    pub fn drained_socket(&self) -> Option<&OwnedFd> {
+        (!self.0.backlog().has_writer).then_some(&self.0.socket)
+    }
+
     pub fn is_same(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
     }

@@ -6,9 +6,10 @@
 use std::collections::BTreeMap;
 
 use cluster_format::NodeId;
+use serde::{Deserialize, Serialize};
 
 /// What this node knows about the slot numbers of the lockspace's members.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub(super) struct Slots {
     /// This node's slot number in the lockspace, or 0 before the first assignment.
     pub(super) own: u16,

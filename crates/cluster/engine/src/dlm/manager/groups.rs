@@ -7,12 +7,13 @@
 use cluster_api::dlm::admin::LockspaceReport;
 use cluster_api::dlm::{ClientEvent, FileRange, PlockOp};
 use cluster_format::NodeId;
+use serde::{Deserialize, Serialize};
 
 use super::{ClientId, LockspaceEntry, Manager, Output};
 use crate::dlm::midcomms::MidcommsNode;
 
 /// Something that a client has asked of a lockspace's POSIX locks.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Deserialize, Serialize)]
 pub(crate) enum PlockCall {
     Request {
         number: u64,
@@ -25,7 +26,7 @@ pub(crate) enum PlockCall {
 }
 
 /// A lockspace's relation to its Corosync process group.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Deserialize, Serialize)]
 pub(super) struct GroupLink {
     pub(super) is_in_group: bool,
     /// The node has the lockspace's POSIX locks, so clients may be told that they have joined.

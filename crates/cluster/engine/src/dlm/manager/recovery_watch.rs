@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_api::dlm::ClientEvent;
+use serde::{Deserialize, Serialize};
 
 /// Invariant: the client gets `RecoveryDone` and `RecoveryStarted` alternately, and every departed slot in the
 /// next `RecoveryDone`, however often a recovery is interrupted.
-#[derive(Debug)]
+#[derive(Debug, Deserialize, Serialize)]
 pub(super) struct RecoveryWatch {
     /// The slots to report in the next `RecoveryDone`, or `None` if that was the latest event.
     departed_slots: Option<BTreeSet<u16>>,

@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_api::dlm::{ClientEvent, Flags, Lksb, Mode};
+use serde::{Deserialize, Serialize};
 
 use super::{ClientId, LockspaceEntry, Manager, Output};
 use crate::dlm::lockspace::Effect;
 
 /// The events that a client's process may have received without acting on them.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Deserialize, Serialize)]
 pub(super) struct ResumeState {
     /// Set by `ClientRequest::AllowResume`.
     token: Option<u64>,
