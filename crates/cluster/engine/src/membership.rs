@@ -33,6 +33,8 @@ const PAUSE: Duration = Duration::from_secs(10);
 pub enum Event {
     /// A heartbeat arrived from a node or from the witness.
     Heartbeat(Heartbeat),
+    /// A heartbeat arrived without terms, because its sender does not hear this node.
+    Overheard { from: Member, has_written: bool },
     /// A member was fenced, or the administrator confirmed that it is powered off.
     Fenced(Member),
     /// Every node outside the current view is known to be off.
@@ -124,6 +126,8 @@ pub struct Membership {
     is_leaving: bool,
     pausing_since: Option<Instant>,
     peers: BTreeMap<NodeId, Peer>,
+    /// The nodes that are only overheard, whether they have written, and when that is forgotten.
+    overheard: BTreeMap<NodeId, (Member, bool, Instant)>,
     /// The nodes that were fenced or left cleanly, each with the incarnation (daemon run) that ended.
     gone: BTreeMap<NodeId, Member>,
     /// The latest incarnation of each node that was ever seen.
@@ -186,6 +190,7 @@ impl Membership {
             is_leaving: false,
             pausing_since: None,
             peers: BTreeMap::new(),
+            overheard: BTreeMap::new(),
             gone: BTreeMap::new(),
             last_incarnations: BTreeMap::new(),
             view: View { id: alone, members: vec![me] },
@@ -364,6 +369,9 @@ impl Membership {
     pub fn handle(&mut self, now: Instant, event: Event, out: &mut Vec<Action>) {
         match event {
             Event::Heartbeat(heartbeat) => self.receive_heartbeat(now, heartbeat),
+            Event::Overheard { from, has_written } => {
+                _ = self.overheard.insert(from.node, (from, has_written, now + self.config.token))
+            }
             Event::Fenced(member) => self.mark_gone(member),
             Event::OthersOff => (self.is_sole, self.is_admitted) = (true, true),
             Event::Admit => self.is_admitted = true,
@@ -377,6 +385,7 @@ impl Membership {
             return;
         }
         self.peers.retain(|_, peer| now < peer.expires_at);
+        self.overheard.retain(|node, (_, _, until)| now < *until && !self.peers.contains_key(node));
         self.propose_members(now);
         self.negotiate_view(now, out);
         if std::mem::take(&mut self.was_evicted) {
@@ -627,13 +636,11 @@ impl Membership {
     /// Whether this node has just started, and hears a node that has written in a view without it. That one may be going on
     /// without a quorum, or by another rule.
     fn hears_other_writer(&self) -> bool {
-        let has_written = |it: &Heartbeat| it.write_history.views().any(|view| view == it.view);
-        let mut outsiders = self
-            .peers
-            .values()
-            .map(|peer| &peer.heartbeat)
-            .filter(|it| !self.view.members.contains(&it.from));
-        self.write_lease == WriteLease::default() && outsiders.any(has_written)
+        let peers = self.peers.values().map(|peer| (peer.heartbeat.from, peer.heartbeat.has_written()));
+        let mut all =
+            peers.chain(self.overheard.values().map(|(from, has_written, _)| (*from, *has_written)));
+        self.write_lease == WriteLease::default()
+            && all.any(|(from, has_written)| has_written && !self.view.members.contains(&from))
     }
 
     /// The latest heartbeats of the other nodes that this node proposes as members of the next view.
@@ -728,6 +735,7 @@ impl Membership {
     fn admit(&mut self, now: Instant) {
         let has_waited = !self.config.waits_for_all
             && self.peers.is_empty()
+            && self.overheard.is_empty()
             && now >= self.silent_until + self.config.token * 2;
         let is_complete = self.view.members.len() == self.config.rule.votes.len();
         let here = || self.proposed_peers().filter(|heartbeat| heartbeat.view == self.view.id);

@@ -69,6 +69,11 @@ impl Heartbeat {
         self.entries.iter().filter(move |entry| predicate(entry)).map(|entry| entry.member)
     }
 
+    /// Whether the sender's view has held a write lease.
+    pub fn has_written(&self) -> bool {
+        self.write_history.views().any(|view| view == self.view)
+    }
+
     /// Looks up the entry for `member`. Relies on the entries being sorted.
     pub fn entry(&self, member: Member) -> Option<&PeerEntry> {
         self.entries.binary_search_by_key(&member, |entry| entry.member).ok().map(|at| &self.entries[at])

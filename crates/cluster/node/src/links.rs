@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::Duration;
 
 use cluster_conf::{LINKS_MAX, Settings};
+use cluster_engine::Event;
 use cluster_format::{Heartbeat, NodeId};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use units::Instant;
@@ -140,7 +141,7 @@ impl Links {
     ///
     /// # Errors
     /// If a socket fails permanently.
-    pub fn receive(&self, timeout: Duration) -> io::Result<Option<Heartbeat>> {
+    pub fn receive(&self, timeout: Duration) -> io::Result<Option<Event>> {
         let table = self.table();
         let sockets = || table.sockets().map(|(_, socket)| socket);
         let mut ready: Vec<_> = sockets().map(|socket| PollFd::new(socket, PollFlags::IN)).collect();
@@ -159,17 +160,19 @@ impl Links {
                     state.readers_of_terms.extend(reader.map(|node| (node, now())));
                     if table.peer_addresses().any(|address| address.ip() == from.ip()) {
                         match decoded {
-                            Ok(_) | Err(DecodeError::NoTerms(_) | DecodeError::Introduction(_)) => {
+                            Ok(_) | Err(DecodeError::NoTerms { .. } | DecodeError::Introduction(_)) => {
                                 state.last_received.insert(from.ip(), now())
                             }
                             Err(_) => state.last_rejected.insert(from.ip(), now()),
                         };
                     }
-                    if reader.is_some() && matches!(decoded, Err(DecodeError::NoTerms(_))) {
-                        let _ = socket.send_to(&self.codec.encode_introduction(table.id()), from);
-                    }
-                    if let Ok(heartbeat) = decoded {
-                        return Ok(Some(heartbeat));
+                    match decoded {
+                        Ok(heartbeat) => return Ok(Some(Event::Heartbeat(heartbeat))),
+                        Err(DecodeError::NoTerms { from: sender, has_written }) if reader.is_some() => {
+                            let _ = socket.send_to(&self.codec.encode_introduction(table.id()), from);
+                            return Ok(Some(Event::Overheard { from: sender, has_written }));
+                        }
+                        Err(_) => {}
                     }
                 }
                 Err(why) if is_transient(&why) => {}

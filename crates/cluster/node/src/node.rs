@@ -249,9 +249,11 @@ impl Node {
                     unreachable!("the Corosync backend sends no UDP heartbeats")
                 }
             };
-            let heartbeat = self.links.receive(wait.max(Duration::from_millis(1)))?;
-            let heartbeat = heartbeat.and_then(|it| self.screen(it));
-            self.handle(heartbeat.map_or(Event::Timeout, Event::Heartbeat));
+            let event = match self.links.receive(wait.max(Duration::from_millis(1)))? {
+                Some(Event::Heartbeat(heartbeat)) => self.screen(heartbeat).map(Event::Heartbeat),
+                other => other,
+            };
+            self.handle(event.unwrap_or(Event::Timeout));
         }
         for _ in 0..if self.is_silent() { 0 } else { LEAVE_HEARTBEATS } {
             self.handle(Event::Leave);

@@ -33,6 +33,9 @@ const FORMAT: u32 = 1;
 /// How long the daemon waits for a calm moment, and a client for the successor.
 const PATIENCE: Duration = Duration::from_secs(10);
 
+/// Reading the record takes longer than writing it, and both must fit into the pause that the other nodes allow.
+const WRITE_TIME_MAX: Duration = Duration::from_secs(2);
+
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
@@ -169,7 +172,13 @@ fn execute(record: &Record<&Manager>) -> io::Result<Infallible> {
     let link = std::fs::read_link("/proc/self/exe")?;
     let bytes = link.as_os_str().as_bytes();
     let program = OsStr::from_bytes(bytes.strip_suffix(b" (deleted)").unwrap_or(bytes));
+    let began = Instant::now();
     atomic_file::replace(&path(), &serde_json::to_vec(record)?, 0o600, Durability::Unsynced)?;
+    if began.elapsed() > WRITE_TIME_MAX {
+        return Err(io::Error::other(
+            "saving the locks took too long; unmount GFS2, or try again under less load",
+        ));
+    }
     let mut words = std::env::args_os();
     let failure = Command::new(program).arg0(words.next().unwrap_or_default()).args(words).exec();
     // SAFETY: ignoring a signal installs no code. The attempt has reset SIGPIPE, which would end the daemon.
@@ -189,7 +198,12 @@ impl Record<Manager> {
         };
         std::fs::remove_file(path())?;
         let record: Self = serde_json::from_slice(&bytes).map_err(io::Error::from)?;
-        Ok((record.pid == std::process::id()).then_some(record))
+        if record.pid != std::process::id() {
+            return Ok(None);
+        }
+        // SAFETY: the record is this process's.
+        unsafe { record.locks.claim_sockets() }?;
+        Ok(Some(record))
     }
 
     /// Call it before the daemon's threads start.

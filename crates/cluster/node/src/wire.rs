@@ -60,7 +60,7 @@ pub enum DecodeError {
     ClusterName(NodeId),
     /// This is no fault: it sends them once it has heard this machine.
     #[error("the sender has not sent its votes and timeouts yet")]
-    NoTerms(NodeId),
+    NoTerms { from: Member, has_written: bool },
     /// Nor is this, the answer to a heartbeat without terms.
     #[error("the sender only says that it reads votes and timeouts")]
     Introduction(NodeId),
@@ -80,7 +80,9 @@ pub fn reader_of_terms(decoded: &Result<Heartbeat, DecodeError>) -> Option<NodeI
     match decoded {
         Ok(heartbeat) => heartbeat.reads_terms.then_some(heartbeat.from.node),
         Err(
-            DecodeError::ClusterName(node) | DecodeError::NoTerms(node) | DecodeError::Introduction(node),
+            DecodeError::ClusterName(node)
+            | DecodeError::NoTerms { from: Member { node, .. }, .. }
+            | DecodeError::Introduction(node),
         ) => Some(*node),
         Err(_) => None,
     }
@@ -118,7 +120,7 @@ impl HeartbeatReceiver {
         let decoded = codec.decode_heartbeat(datagram);
         match decoded {
             Ok(_) => drop(self.refused.remove(&from)),
-            Err(DecodeError::NoTerms(_) | DecodeError::Introduction(_)) => {}
+            Err(DecodeError::NoTerms { .. } | DecodeError::Introduction(_)) => {}
             Err(why) => {
                 if self.known.contains(&from) && self.refused.insert(from, why) != Some(why) {
                     tracing::error!(%from, %why, "heartbeat rejected; copy the same authkey and corosync.conf to all nodes and the witness");
@@ -213,7 +215,9 @@ impl Codec {
             None if heartbeat.reads_terms && heartbeat.sent_ns == 0 => {
                 Err(DecodeError::Introduction(heartbeat.from.node))
             }
-            None if heartbeat.reads_terms => Err(DecodeError::NoTerms(heartbeat.from.node)),
+            None if heartbeat.reads_terms => {
+                Err(DecodeError::NoTerms { from: heartbeat.from, has_written: heartbeat.has_written() })
+            }
             None if digest != parameters.digests.settings => Err(DecodeError::Configuration),
             _ => Ok(heartbeat),
         }

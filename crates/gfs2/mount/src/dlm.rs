@@ -8,6 +8,7 @@ use std::net::Shutdown;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
 use cluster_api::dlm::{ClientEvent, ClientRequest};
 use control::{Client, frame};
@@ -16,6 +17,11 @@ use rustix::io::Errno;
 
 pub use claim::{LockTableInUse, claim};
 pub use join::{JoinError, exclude_others, join};
+
+/// Longer than an upgrade of the cluster daemon may take, during which nobody reads or accepts.
+const PATIENCE: Duration = Duration::from_secs(15);
+
+const RECONNECT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Exchanges JSON frames with the lock manager on its client socket.
 pub struct DlmSocket {
@@ -29,6 +35,7 @@ impl DlmSocket {
     /// Also returns a descriptor that keeps the connection open.
     fn new(client: Client) -> Result<(Self, OwnedFd), JoinError> {
         let stream: UnixStream = client.into_stream();
+        stream.set_write_timeout(Some(PATIENCE)).map_err(|_| JoinError::NotRunning)?;
         let copy = || stream.try_clone().map_err(|_| JoinError::NotRunning);
         let (reader, descriptor): (UnixStream, UnixStream) = (copy()?, copy()?);
         Ok((
@@ -40,7 +47,13 @@ impl DlmSocket {
 
 /// Connects to the lock manager, to take over the locks of a previous worker.
 pub fn reconnect() -> Result<(DlmSocket, OwnedFd), JoinError> {
-    DlmSocket::new(Client::connect(&cluster_conf::dlm_client_socket(), join::CONNECT_TIMEOUT)?)
+    let began = Instant::now();
+    loop {
+        match Client::connect(&cluster_conf::dlm_client_socket(), join::CONNECT_TIMEOUT) {
+            Err(_) if began.elapsed() < PATIENCE => std::thread::sleep(RECONNECT_INTERVAL),
+            connected => return DlmSocket::new(connected?),
+        }
+    }
 }
 
 impl DlmConnection for DlmSocket {

@@ -168,6 +168,24 @@ fn the_last_of_three_continues_once_both_others_are_confirmed() {
 }
 
 #[test]
+fn without_being_heard_a_majority_that_starts_does_not_write_beside_a_sole_node() {
+    if !can_run("without_being_heard_a_majority_that_starts_does_not_write_beside_a_sole_node") {
+        return;
+    }
+    let lab = start("deaf", 3, "c", "property stonith-enabled=false");
+    ["a", "b"].iter().for_each(|server| kill(&lab, server));
+    await_members(&lab, "c", 1);
+    lab.inside("c", "lockstep cluster confirm-off a b && iptables -A INPUT -p udp -j DROP");
+    lab.wait_until(TIMEOUT, "c", &format!("corosync-quorumtool -s && {RUNS}"));
+    ["a", "b"].iter().for_each(|server| cluster::daemon(&lab, server, "cluster daemon"));
+    await_members(&lab, "a", 2);
+    await_condition(&lab, "a", "cluster-no-quorum", "c may still be writing");
+    lab.expect_status("a", "sleep 2; corosync-quorumtool -s", 2);
+    lab.inside("c", "iptables -D INPUT -p udp -j DROP");
+    lab.wait_until(TIMEOUT, "a", "corosync-quorumtool -s && crm_mon -1 | grep -F 'Online: [ a b c ]'");
+}
+
+#[test]
 fn a_node_that_cannot_save_holds_up_only_a_takeover_without_fencing() {
     if !can_run("a_node_that_cannot_save_holds_up_only_a_takeover_without_fencing") {
         return;

@@ -354,6 +354,11 @@ impl Manager {
         self.lockspaces.is_empty() && self.midcomms.is_empty()
     }
 
+    /// The number of locks and resources in all lockspaces, whoever owns them.
+    pub fn size(&self) -> usize {
+        self.lockspaces.values().map(|entry| entry.lockspace.size()).sum()
+    }
+
     /// Whether serializing loses nothing, because no lockspace is recovering. A daemon's successor reads that form, so a
     /// change of any field in it needs a new version of the hand-over record.
     pub fn is_serializable(&self) -> bool {

@@ -1,9 +1,11 @@
 //! Hands a node's membership to its next daemon. To the others that is a pause, which the protocol allows at any time.
 
+use std::time::Duration;
+
 use cluster_format::{Config, Heartbeat, ViewId};
 use units::Instant;
 
-use super::{Membership, PAUSE, Peer, View, WriteLease};
+use super::{Membership, Peer, View, WriteLease, pause};
 
 /// A heartbeat carries most of its sender's state, so this consists mainly of heartbeats.
 #[derive(Clone, Debug)]
@@ -53,12 +55,19 @@ impl Membership {
     pub fn resume(config: Config, now: Instant, checkpoint: Checkpoint) -> Self {
         let Checkpoint { own, peers, known_views, highest_view_number, write_lease_until, bound_until } =
             checkpoint;
+        let token = config.token;
         let members: Vec<_> = own.members(|entry| entry.is_in_view).collect();
         let gone = || own.members(|entry| entry.is_gone).map(|member| (member.node, member));
         let peer = |heartbeat: Heartbeat| {
             let peer = Peer {
                 heard_since: now,
-                expires_at: now + PAUSE,
+                expires_at: now
+                    + heartbeat
+                        .terms
+                        .iter()
+                        .map(|terms| terms.token)
+                        .fold(token, Duration::max)
+                        .max(pause(&heartbeat)),
                 heartbeat,
                 refuses_since: None,
                 is_kept_out: false,

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
+use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};
 use std::os::unix::net::UnixStream;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, PoisonError};
@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use super::{DlmService, State};
 
 /// More would take too much of the pause that the other nodes allow.
-const LOCKS_MAX: usize = 200_000;
+const LOCKS_MAX: usize = 400_000;
 
 const PARK_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -40,10 +40,29 @@ pub struct LockSnapshot<M> {
 pub enum LockObstacle {
     #[error("a lockspace is recovering, or a client of the lock manager is not reading")]
     Busy,
-    #[error("this node has {0} locks, and only {LOCKS_MAX} can be handed over; unmount GFS2 first")]
+    #[error(
+        "this node knows {0} locks and resources, and only {LOCKS_MAX} can be handed over; unmount GFS2 first"
+    )]
     TooMany(usize),
     #[error("cannot pass on a client's socket: {0}")]
     Socket(#[from] io::Error),
+}
+
+impl<M> LockSnapshot<M> {
+    /// Keeps the inherited sockets from the programs that this process starts.
+    ///
+    /// # Safety
+    /// As for [`DlmService::resume`].
+    ///
+    /// # Errors
+    /// If one of them is not open.
+    pub unsafe fn claim_sockets(&self) -> io::Result<()> {
+        // SAFETY: the descriptors were inherited, and stay open.
+        let claim = |(_, socket): &(u32, RawFd)| {
+            fcntl_setfd(unsafe { BorrowedFd::borrow_raw(*socket) }, FdFlags::CLOEXEC)
+        };
+        Ok(self.clients.values().try_for_each(claim)?)
+    }
 }
 
 impl DlmService {
@@ -64,8 +83,7 @@ impl DlmService {
     }
 
     fn check(&self, state: &State) -> Result<(), LockObstacle> {
-        let locks =
-            state.reports.keys().filter_map(|name| state.manager.lock_counts(name)).map(|(all, _)| all).sum();
+        let locks = state.manager.size();
         if locks > LOCKS_MAX {
             Err(LockObstacle::TooMany(locks))
         } else if !state.manager.is_serializable() || (self.write_lease)().1 != state.evictions {
@@ -136,7 +154,6 @@ impl DlmService {
         for (client, (pid, socket)) in snapshot.clients {
             // SAFETY: the descriptor was inherited, and nothing else owns it.
             let stream = UnixStream::from(unsafe { OwnedFd::from_raw_fd(socket) });
-            fcntl_setfd(&stream, FdFlags::CLOEXEC)?;
             clients.push((client, state.add_client(client, pid, &stream)?, stream));
         }
         drop(state);

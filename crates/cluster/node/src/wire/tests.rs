@@ -42,7 +42,10 @@ fn only_an_earlier_release_with_the_same_settings_may_leave_out_its_terms() {
     assert_eq!(reader_of_terms(&ours.decode_heartbeat(&sealed)), None);
     assert_eq!(codec(2, 9, Some(1)).decode_heartbeat(&sealed), Err(DecodeError::Configuration));
     let first = ours.decode_heartbeat(&ours.encode_heartbeat(&heartbeat(), false));
-    assert_eq!((reader_of_terms(&first), first), (Some(0), Err(DecodeError::NoTerms(0))));
+    assert_eq!(
+        (reader_of_terms(&first), first),
+        (Some(0), Err(DecodeError::NoTerms { from: Member::default(), has_written: false }))
+    );
     assert_eq!(ours.decode_heartbeat(&ours.encode_introduction(3)), Err(DecodeError::Introduction(3)));
 }
 

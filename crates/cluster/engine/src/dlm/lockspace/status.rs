@@ -41,6 +41,11 @@ impl Lockspace {
         (own().count(), elsewhere + here)
     }
 
+    /// The number of locks and resources that this node knows, whoever owns them.
+    pub fn size(&self) -> usize {
+        self.locks.len() + self.rsbs.len()
+    }
+
     /// The POSIX locks that this node knows, for `dlm_tool plocks`.
     pub fn plock_status(&self) -> Vec<PlockStatus> {
         self.plocks.status()
