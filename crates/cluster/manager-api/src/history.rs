@@ -92,6 +92,20 @@ pub(crate) fn add_pending(status: &mut NodeStatus, report: &Report) {
     }
 }
 
+/// The known results of an instance's operations, oldest first. A summary has only its last failure.
+pub fn results(instance: &Instance) -> Vec<OperationRecord> {
+    let Some(history) = &instance.history else {
+        return Vec::from_iter(
+            instance.failure.iter().map(|failure| failure_record(failure, instance.level)),
+        );
+    };
+    let mut records: Vec<OperationRecord> =
+        history.recent.iter().chain(&history.operations).cloned().collect();
+    records.sort_by_key(|record| record.call_id);
+    records.dedup_by_key(|record| record.call_id);
+    records
+}
+
 fn add_attributes(attributes: &mut Attributes, id: &str, instance: &Instance) {
     if let Some(score) = instance.promotion_score {
         attributes.entry(format!("master-{id}")).or_insert_with(|| Score::new(score.into()).to_string());

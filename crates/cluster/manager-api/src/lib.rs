@@ -10,7 +10,7 @@ mod report;
 mod request;
 mod status;
 
-pub use history::{absent_status, fingerprint, member_status};
+pub use history::{absent_status, fingerprint, member_status, results};
 pub use report::{Attribute, Condition, History, Instance, Level, NodeAttributes, OpResult, Report, Verb};
 pub use request::{Adjustment, AttributeUpdate, Move, Reply, Request};
 pub use status::{Status, as_scheduled};

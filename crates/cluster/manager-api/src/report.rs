@@ -98,6 +98,10 @@ pub struct Instance {
 pub struct History {
     pub agent: Agent,
     pub operations: Vec<OperationRecord>,
+    /// The latest results, oldest first and without digests, so that a client that polls misses none of a quick
+    /// recovery. Releases up to 0.2.0 send none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub recent: Vec<OperationRecord>,
 }
 
 impl Verb {

@@ -1,6 +1,9 @@
 //! `crm_mon`, which shows the cluster's status once or continuously.
 
 mod arguments;
+mod background;
+mod html;
+mod notifier;
 
 use std::ffi::OsString;
 use std::io::{IsTerminal, Write};
@@ -12,8 +15,8 @@ use cluster_cib::Element;
 use cluster_model::Node;
 
 use crate::display::{self, Options, Snapshot, UnknownName};
-use crate::refused_options;
 use crate::tool::{self, Failure, api_result, exit};
+use crate::{manager, refused_options};
 use arguments::{CommandLine, Format};
 
 const DEFAULT_INTERVAL: Duration = Duration::from_secs(1);
@@ -24,37 +27,62 @@ pub fn command_line() -> clap::Command {
 }
 
 pub fn crm_mon(args: Vec<OsString>) -> ExitCode {
-    let args: Vec<OsString> = args.into_iter().map(arguments::separate_ban_prefix).collect();
-    let (line, matches) = refused_options::parse::<CommandLine>(&args, arguments::UNSUPPORTED);
+    let args: Vec<OsString> = arguments::normalize(args);
+    let (line, matches) = refused_options::parse::<CommandLine>(&args);
+    line.xml_file.iter().for_each(|path| manager::use_file(path));
     let options: Options = line.options(&matches);
-    let file: Option<&Path> = line.output_to.as_deref().filter(|path| *path != Path::new("-"));
-    let is_once: bool =
-        line.one_shot || line.as_xml || line.simple_status || line.disable_ncurses || file.is_some();
+    let is_once: bool = line.one_shot || line.as_xml || line.simple_status;
+    if line.daemonize && !is_once {
+        return exit_status(background::run(&line, &options, &args).map(|()| 0));
+    }
     let interval: Option<Duration> =
         line.interval.or(std::io::stdout().is_terminal().then_some(DEFAULT_INTERVAL));
-    if let Some(interval) = interval.filter(|_| line.output_as == Format::Console && !is_once) {
-        return refresh(&line, &options, interval);
-    }
-    let (text, status): (String, u8) = match Snapshot::load_with_history().map_err(Failure::from) {
-        Ok(snapshot) => output(&snapshot, &line, &options, &args),
-        Err(why) => failure(&why, &line, &args),
-    };
-    match file.map(|path| (path, std::fs::write(path, &text))) {
-        None => display::print(&text),
-        Some((_, Ok(()))) => {}
-        Some((path, Err(why))) => {
-            eprintln!("crm_mon: cannot write {}: {why}", path.display());
-            return exit::CANNOT_CREATE.into();
+    let is_console = line.format() == Format::Console && !line.disable_ncurses && line.file().is_none();
+    let interval = interval.filter(|_| is_console && !is_once);
+    if line.external_agent.is_some() && !is_once {
+        let watched = line.clone();
+        let watcher = std::thread::spawn(move || background::watch(&watched, |_| {}));
+        if interval.is_none() {
+            return exit_status(print_once(&line, &options, &args).inspect(|_| drop(watcher.join())));
         }
     }
-    status.into()
+    match interval {
+        Some(interval) => refresh(&line, &options, interval),
+        None => exit_status(print_once(&line, &options, &args)),
+    }
+}
+
+fn exit_status(result: Result<u8, Failure>) -> ExitCode {
+    result.inspect_err(|why| eprintln!("crm_mon: {why}")).unwrap_or_else(|why| why.status).into()
+}
+
+fn print_once(line: &CommandLine, options: &Options, args: &[OsString]) -> Result<u8, Failure> {
+    let (text, status) = render(line, options, args);
+    match line.file() {
+        Some(path) => write(path, &text)?,
+        None => display::print(&text),
+    }
+    Ok(status)
+}
+
+fn write(path: &Path, text: &str) -> Result<(), Failure> {
+    std::fs::write(path, text)
+        .map_err(|why| Failure::new(exit::CANNOT_CREATE, format!("cannot write {}: {why}", path.display())))
+}
+
+/// The present status in the chosen format, and the exit status.
+fn render(line: &CommandLine, options: &Options, args: &[OsString]) -> (String, u8) {
+    match Snapshot::load_with_history().map_err(Failure::from) {
+        Ok(snapshot) => output(&snapshot, line, options, args),
+        Err(why) => failure(&why, line, args),
+    }
 }
 
 /// The text to print, and the exit status.
 fn output(snapshot: &Snapshot, line: &CommandLine, options: &Options, args: &[OsString]) -> (String, u8) {
     let (options, mistakes): (Options, Vec<UnknownName>) = with_filters(snapshot, line, options);
     mistakes.iter().for_each(|mistake| eprintln!("crm_mon: warning: {mistake}"));
-    let text: String = match line.output_as {
+    let text: String = match line.format() {
         _ if line.simple_status => {
             return match display::one_line(&snapshot.view(&options)) {
                 Ok(text) => (text + "\n", 0),
@@ -69,6 +97,7 @@ fn output(snapshot: &Snapshot, line: &CommandLine, options: &Options, args: &[Os
             api_result("crm_mon", args, display::status_xml(snapshot, &options), 0, None).to_string()
         }
         Format::Console | Format::Text => display::status_text(snapshot, &options),
+        Format::Html => line.page(&display::status_text(snapshot, &options)),
         Format::None => String::new(),
     };
     (text, 0)
@@ -83,7 +112,7 @@ fn failure(why: &Failure, line: &CommandLine, args: &[OsString]) -> (String, u8)
         return (api_result("crm_mon", args, Vec::new(), why.status, Some(message)).to_string(), why.status);
     }
     eprintln!("{message}");
-    (String::new(), why.status)
+    (if line.format() == Format::Html { line.page(&message) } else { String::new() }, why.status)
 }
 
 /// Resolves `--node` and `--resource`. As in Pacemaker, a name that matches nothing selects nothing.

@@ -14,7 +14,6 @@ use cluster_scheduler::{ClusterState, Transition, explain, observe, schedule, su
 use jiff::{Timestamp, Zoned, tz::TimeZone};
 
 use crate::display::{self, Item, LoadError, NodeName, Options, Snapshot, Source, UnknownName, View};
-use crate::refused_options;
 use crate::simulation::{Simulation, Step};
 use crate::tool::{self, Failure, exit};
 use arguments::CommandLine;
@@ -25,7 +24,7 @@ pub fn command_line() -> clap::Command {
 }
 
 pub fn crm_simulate(args: Vec<OsString>) -> ExitCode {
-    let (line, _) = refused_options::parse::<CommandLine>(&args, arguments::UNSUPPORTED);
+    let line: CommandLine = tool::parse(&args);
     let mut text: String = String::new();
     let result: Result<(), Failure> = run(&line, &mut text);
     display::print(&text);

@@ -12,7 +12,7 @@ use jiff::Zoned;
 
 use crate::daemon::{RequestError, connect};
 use cib_file::CibFile;
-pub use cib_file::{file, shadow_file};
+pub use cib_file::{file, shadow_file, use_file};
 pub use status_change::attribute_request;
 
 /// How long a change is repeated while other changes overtake it, or the cluster is forming.

@@ -25,12 +25,35 @@ pub use output::{Output, OutputOptions, api_result};
 /// Scripts compare this version, so it is that of the Pacemaker whose tools these follow.
 pub const PACEMAKER_VERSION: &str = "2.1.5";
 
+/// Pacemaker's options for parts of the help. Each prints all of it here.
+const HELP_GROUPS: [&str; 18] = [
+    "help-additional",
+    "help-advanced",
+    "help-artifact",
+    "help-command",
+    "help-commands",
+    "help-data",
+    "help-definition",
+    "help-deprecated",
+    "help-display",
+    "help-fence",
+    "help-locations",
+    "help-operations",
+    "help-output",
+    "help-queries",
+    "help-required",
+    "help-selections",
+    "help-source",
+    "help-synthetic",
+];
+
 /// The definition of a tool, with the options that all of them have.
 pub fn command<P: Parser>() -> Command {
     static VERSION: LazyLock<String> = LazyLock::new(|| {
         format!("{PACEMAKER_VERSION}\nImplemented by Lockstep {}", env!("CARGO_PKG_VERSION"))
     });
-    let help: Arg = Arg::new("help-all").short('?').long("help-all").action(ArgAction::Help);
+    let help: Arg =
+        Arg::new("help-all").short('?').long("help-all").aliases(HELP_GROUPS).action(ArgAction::Help);
     P::command()
         .args_override_self(true)
         .display_name("Pacemaker")
@@ -47,7 +70,7 @@ pub fn command<P: Parser>() -> Command {
 }
 
 pub fn parse<P: Parser>(args: &[OsString]) -> P {
-    P::from_arg_matches(&cli::matches(command::<P>(), args, exit::USAGE)).unwrap_or_else(|error| error.exit())
+    crate::refused_options::parse(args).0
 }
 
 /// Runs a tool's action, and prints its result in the chosen format.

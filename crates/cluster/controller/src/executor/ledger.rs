@@ -9,6 +9,9 @@ use cluster_model::exit_code::{
 };
 use cluster_model::{Call, Definition, ExecutionStatus, OnFail, OperationRecord, Outcome, Score, digest};
 
+/// Enough for a failure and a full recovery of a promoted instance.
+const RECENT_MAX: usize = 6;
+
 /// A finished call.
 pub(super) struct Entry<'a> {
     pub call: &'a Call,
@@ -34,6 +37,7 @@ pub(super) struct Ledger {
     failure: Option<OperationRecord>,
     /// The last changed result of each recurring operation.
     recurring: Vec<OperationRecord>,
+    recent: Vec<OperationRecord>,
 }
 
 impl Ledger {
@@ -46,6 +50,7 @@ impl Ledger {
             role_change: None,
             failure: None,
             recurring: Vec::new(),
+            recent: Vec::new(),
         }
     }
 
@@ -80,8 +85,11 @@ impl Ledger {
         let is_trivial = |record: &OperationRecord| is_probe(record) && record.exit_code == NOT_RUNNING;
         let definition: Option<&Definition> =
             self.started.as_ref().filter(|_| !operations.iter().all(is_trivial));
-        let history =
-            definition.map(|started| History { agent: started.primitive().agent.clone(), operations });
+        let history = definition.map(|started| History {
+            agent: started.primitive().agent.clone(),
+            operations,
+            recent: self.recent.clone(),
+        });
         Instance { history, ..self.summary.clone() }
     }
 
@@ -134,6 +142,13 @@ impl Ledger {
             return None;
         }
         self.recurring.retain(|earlier| record.interval_ms > 0 && !is_same(earlier));
+        self.recent.drain(..self.recent.len().saturating_sub(RECENT_MAX - 1));
+        self.recent.push(OperationRecord {
+            digest: None,
+            restart: None,
+            exit_reason: String::new(),
+            ..record.clone()
+        });
         let has_failed: bool = has_failed(&record);
         let operation = entry.definition.primitive().operation(&entry.call.action, entry.call.interval);
         let is_ignored: bool = operation.is_some_and(|operation| operation.on_fail == Some(OnFail::Ignore));

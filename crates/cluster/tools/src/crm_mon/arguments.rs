@@ -2,32 +2,68 @@
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{ArgAction, ArgMatches, Parser, ValueEnum};
 
+use super::html::Page;
 use crate::display::{Options, Section};
 
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 
+const DEFAULT_FILE_INTERVAL: Duration = Duration::from_secs(5);
+
 /// Show nodes, resources and failures
-#[derive(Parser)]
-#[command(name = "crm_mon")]
+#[derive(Clone, Parser)]
+#[command(name = "crm_mon", disable_help_flag = true)]
 #[command(after_help = format!("The sections are all, none, default, bans:PREFIX, {}.", section_names()))]
 pub struct CommandLine {
     /// Print once and exit. This is the default unless the output is a terminal
     #[arg(short = '1', long)]
     pub one_shot: bool,
-    /// Refresh at this interval, such as 500ms or 5s (default on a terminal: 1s)
+    /// Refresh at this interval, such as 500ms or 5s (default on a terminal: 1s; with --daemonize: 5s)
     #[arg(short, long, value_name = "TIME", value_parser = interval)]
     pub interval: Option<Duration>,
     /// The format; only `console` refreshes
     #[arg(long, value_name = "FORMAT", default_value = "console")]
     pub output_as: Format,
-    /// Write once to this file instead of standard output (`-`)
+    /// Write to this file instead of standard output (`-`); only once, unless with --daemonize
     #[arg(long, value_name = "FILE")]
-    pub output_to: Option<PathBuf>,
+    output_to: Option<PathBuf>,
+    /// The same as --output-as=html --output-to=FILE
+    #[arg(short = 'h', long, value_name = "FILE", conflicts_with = "as_xml")]
+    as_html: Option<PathBuf>,
+    /// Print HTML behind a CGI header
+    #[arg(short = 'w', long, visible_alias = "html-cgi")]
+    web_cgi: bool,
+    /// The title of the HTML page
+    #[arg(long, value_name = "TITLE", default_value = "Cluster Status")]
+    html_title: String,
+    /// A style sheet for the HTML page
+    #[arg(long, value_name = "URI")]
+    html_stylesheet: Option<String>,
+    /// Run in the background: rewrite the output file after each change and at the interval, and call the external agent
+    #[arg(short, long)]
+    pub daemonize: bool,
+    /// With --daemonize: stay in the foreground
+    #[arg(long, requires = "daemonize")]
+    pub foreground: bool,
+    /// With --daemonize: write the process id to this file
+    #[arg(short, long, value_name = "FILE")]
+    pub pid_file: Option<PathBuf>,
+    /// Keep running, and call this program with CRM_notify_* variables for each result of an operation
+    #[arg(short = 'E', long, value_name = "FILE")]
+    pub external_agent: Option<String>,
+    /// The value of CRM_notify_recipient for the external agent
+    #[arg(short = 'e', long, value_name = "RECIPIENT")]
+    pub external_recipient: Option<String>,
+    /// Also call the external agent after each fencing
+    #[arg(short = 'W', long)]
+    pub watch_fencing: bool,
+    /// Read the CIB from this file instead of the cluster
+    #[arg(short = 'x', long, value_name = "FILE")]
+    pub xml_file: Option<PathBuf>,
     /// Print the older XML format, whose root element is `crm_mon`
     #[arg(short = 'X', long, conflicts_with = "output_as")]
     pub as_xml: bool,
@@ -95,6 +131,12 @@ pub struct CommandLine {
     /// No effect: there is no debug output
     #[arg(short = 'V', long, action = ArgAction::Count)]
     verbose: u8,
+    /// No effect: text always has its headings and bullets
+    #[arg(long)]
+    text_fancy: bool,
+    /// Print help
+    #[arg(long, action = ArgAction::Help)]
+    help: Option<bool>,
 }
 
 #[derive(Clone, Copy, Eq, PartialEq, ValueEnum)]
@@ -102,27 +144,21 @@ pub enum Format {
     Console,
     Text,
     Xml,
+    Html,
     None,
 }
 
-/// Pacemaker's options that are refused, each with its letter if it has one.
-pub const UNSUPPORTED: &[(&str, Option<char>)] = &[
-    ("as-html", None),
-    ("daemonize", Some('d')),
-    ("external-agent", Some('E')),
-    ("external-recipient", Some('e')),
-    ("html-cgi", None),
-    ("html-stylesheet", None),
-    ("html-title", None),
-    ("pid-file", Some('p')),
-    ("text-fancy", None),
-    ("watch-fencing", Some('W')),
-    ("web-cgi", Some('w')),
-];
+/// Rewrites the words that clap would read differently. `-h` takes a file, but without one it asks for help.
+pub fn normalize(mut args: Vec<OsString>) -> Vec<OsString> {
+    if let Some(last) = args.last_mut().filter(|last| *last == "-h") {
+        *last = "--help".into();
+    }
+    args.into_iter().map(separate_ban_prefix).collect()
+}
 
 /// Turns `-LPREFIX` into `-L=PREFIX`. Pacemaker takes the rest of the word, also after other letters.
-pub fn separate_ban_prefix(word: OsString) -> OsString {
-    let is_flag = |letter: char| "1AbcDfjNnoQRrtV".contains(letter);
+fn separate_ban_prefix(word: OsString) -> OsString {
+    let is_flag = |letter: char| "1AbcDdfjNnoQRrtVWw".contains(letter);
     let parts = word.to_str().and_then(|word| word.strip_prefix('-')?.split_once('L'));
     match parts.filter(|(flags, prefix)| {
         flags.chars().all(is_flag) && !prefix.is_empty() && !prefix.starts_with('=')
@@ -152,6 +188,26 @@ fn interval(text: &str) -> Result<Duration, &'static str> {
 }
 
 impl CommandLine {
+    pub fn format(&self) -> Format {
+        if self.as_html.is_some() || self.web_cgi { Format::Html } else { self.output_as }
+    }
+
+    /// `None` for standard output.
+    pub fn file(&self) -> Option<&Path> {
+        self.as_html.as_deref().or(self.output_to.as_deref()).filter(|path| *path != Path::new("-"))
+    }
+
+    pub fn file_interval(&self) -> Duration {
+        self.interval.unwrap_or(DEFAULT_FILE_INTERVAL)
+    }
+
+    pub fn page(&self, status: &str) -> String {
+        let refresh_s = self.file().map(|_| self.file_interval().as_secs().max(1));
+        let page = Page { title: &self.html_title, stylesheet: self.html_stylesheet.as_deref(), refresh_s };
+        let header = if self.web_cgi { "Content-Type: text/html\n\n" } else { "" };
+        header.to_owned() + &page.render(status)
+    }
+
     pub fn is_xml(&self) -> bool {
         self.as_xml || self.output_as == Format::Xml
     }

@@ -85,19 +85,3 @@ pub struct CommandLine {
     #[arg(short = 'V', long, action = ArgAction::Count)]
     pub verbose: u8,
 }
-
-/// Pacemaker's options that are refused, each with its letter if it has one.
-pub const UNSUPPORTED: &[(&str, Option<char>)] = &[
-    ("all-actions", Some('a')),
-    ("in-place", Some('X')),
-    ("output-as", None),
-    ("output-to", None),
-    ("profile", Some('P')),
-    ("repeat", Some('N')),
-    ("text-fancy", None),
-    ("ticket-activate", Some('e')),
-    ("ticket-grant", Some('g')),
-    ("ticket-revoke", Some('r')),
-    ("ticket-standby", Some('b')),
-    ("watchdog", Some('w')),
-];

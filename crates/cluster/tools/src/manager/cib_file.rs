@@ -3,6 +3,7 @@
 use std::ffi::OsString;
 use std::fs::File;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 
 use cluster_cib::Element;
 
@@ -11,14 +12,21 @@ use crate::daemon::RequestError;
 
 const SHADOW_DIRECTORY: &str = "/var/lib/pacemaker/cib";
 
+static CHOSEN: OnceLock<PathBuf> = OnceLock::new();
+
+/// Makes this process work on a file that its command line names.
+pub fn use_file(path: &Path) {
+    CHOSEN.get_or_init(|| path.to_owned());
+}
+
 fn variable(name: &str) -> Option<OsString> {
     std::env::var_os(name).filter(|value| !value.is_empty())
 }
 
-/// The file that `CIB_shadow` or `CIB_file` selects.
+/// The file that the command line, `CIB_shadow` or `CIB_file` selects.
 pub fn file() -> Option<PathBuf> {
     let shadow: Option<PathBuf> = variable("CIB_shadow").map(|name| shadow_file(&name.to_string_lossy()));
-    shadow.or_else(|| variable("CIB_file").map(PathBuf::from))
+    CHOSEN.get().cloned().or(shadow).or_else(|| variable("CIB_file").map(PathBuf::from))
 }
 
 /// The file of the shadow CIB with this name.
