@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::process::Command;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use cluster_model::Attributes;
 
@@ -12,6 +12,9 @@ use crate::subprocess::run_unrecorded;
 
 const RUNNING_MAX: usize = 16;
 const WAITING_MAX: usize = 1000;
+
+/// A call waits this long for the one before it, so that an agent that is quick gets its events in order.
+const HEAD_START: Duration = Duration::from_millis(500);
 
 /// An alert's id and a recipient.
 type Key = (String, String);
@@ -33,7 +36,17 @@ pub struct Queues(Arc<(Mutex<BTreeMap<Key, Queue>>, Condvar)>);
 struct Queue {
     waiting: VecDeque<Delivery>,
     threads: usize,
+    running: usize,
+    last_start: Option<Instant>,
     has_overflowed: bool,
+}
+
+impl Queue {
+    /// How long the next call has to wait.
+    fn pause(&self) -> Option<Duration> {
+        let last_start = self.last_start.filter(|_| self.running > 0 && !self.waiting.is_empty())?;
+        HEAD_START.checked_sub(last_start.elapsed())
+    }
 }
 
 impl Queues {
@@ -75,13 +88,20 @@ impl Queues {
                     "an alert agent failed, so its recipient may have missed an event"
                 );
             }
+            self.lock().entry(key.clone()).and_modify(|queue| queue.running -= 1);
         }
     }
 
     fn next(&self, key: &Key) -> Option<Delivery> {
         let mut queues = self.lock();
+        while let Some(pause) = queues.get(key)?.pause() {
+            queues = self.0.1.wait_timeout(queues, pause).unwrap_or_else(PoisonError::into_inner).0;
+        }
         let queue = queues.get_mut(key)?;
         let next = queue.waiting.pop_front();
+        if next.is_some() {
+            (queue.running, queue.last_start) = (queue.running + 1, Some(Instant::now()));
+        }
         queue.threads -= usize::from(next.is_none());
         if queue.threads == 0 {
             queues.remove(key);
@@ -135,6 +155,15 @@ mod tests {
         queues.submit(Key::default(), script(&format!("touch {flag}"), long));
         queues.drain(long / 2);
         assert!(queues.lock().is_empty());
+    }
+
+    #[test]
+    fn a_call_gives_the_one_before_it_a_head_start() {
+        let (queues, long) = (Queues::default(), Duration::from_secs(60));
+        let began = Instant::now();
+        (0..2).for_each(|_| queues.submit(Key::default(), script("sleep 0.2", long)));
+        queues.drain(long);
+        assert!(began.elapsed() >= Duration::from_millis(400));
     }
 
     #[test]
