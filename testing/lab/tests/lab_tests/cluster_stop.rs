@@ -136,3 +136,31 @@ fn gfs2_is_unmounted_before_the_node_leaves() {
     lab.inside("b", &format!("{occupy}; echo shutdown >> /shared/file; poweroff"));
     has_left("shutdown");
 }
+
+/// A unit among the resources makes the cluster act first at shutdown. That must not take GFS2 from other services.
+#[test]
+fn a_service_keeps_gfs2_while_units_are_stopped_at_shutdown() {
+    if !can_run_systemd("a_service_keeps_gfs2_while_units_are_stopped_at_shutdown") {
+        return;
+    }
+    let file = tempfile::NamedTempFile::new().unwrap();
+    file.as_file().set_len(100 << 20).unwrap();
+    let lab = start("stop-units", &NODES);
+    let _disks = NODES.map(|(server, _)| Disk::attach(&lab, server, file.path()));
+    lab.inside("a", "mkfs.gfs2 -O -K -J 8 -j 2 -p lock_dlm -t lab:g /dev/shared");
+    lab.inside(
+        "b",
+        r#"set -e; cd /etc/systemd/system
+        unit() { printf "[Unit]\nAfter=remote-fs.target\n[Service]\nExecStart=/bin/sleep infinity\nExecStop=/bin/sh -c 'sleep $2; echo $1 >> /shared/file'\n" > $1.service; }
+        unit managed 0; unit outside 5; systemctl daemon-reload; systemctl start outside"#,
+    );
+    lab.wait_until(TIMEOUT, "a", "crm configure primitive dlm ocf:pacemaker:controld");
+    lab.inside("a", "crm -w configure clone dlms dlm");
+    NODES.iter().for_each(|(server, _)| lab.wait_until(TIMEOUT, server, MOUNT));
+    lab.inside(
+        "b",
+        "crm -w configure primitive managed systemd:managed && systemctl is-active managed && poweroff",
+    );
+    lab.wait_until(TIMEOUT, "a", "lockstep status | grep -q 'b (nodeid 2) has left'");
+    assert_eq!(lab.inside("a", "xargs < /shared/file").trim(), "managed outside");
+}
