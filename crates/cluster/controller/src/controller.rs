@@ -12,7 +12,9 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_manager_api::{Level, Report, Verb, absent_status, as_scheduled};
+use cluster_manager_api::{
+    Level, Report, ShutdownLocks, Verb, absent_status, add_shutdown_locks, as_scheduled,
+};
 use cluster_model::{Attributes, Configuration, Node, NodeStatus, Primitive, Status, components, exit_code};
 use cluster_scheduler::{Action, ActionKind, AgentAction, FenceAction, Transition, schedule};
 use units::Instant;
@@ -65,6 +67,7 @@ pub struct Controller {
     held: BTreeSet<(String, Level)>,
     /// The same, and what may be active on a member that the current transition fences.
     waiting: BTreeSet<(String, Level)>,
+    shutdown_locks: ShutdownLocks,
     current: Option<Progress>,
     /// Aborted transitions that may still have notifications to send.
     aborted: Vec<Progress>,
@@ -101,6 +104,7 @@ impl Controller {
             has_quorum: true,
             held: BTreeSet::new(),
             waiting: BTreeSet::new(),
+            shutdown_locks: ShutdownLocks::new(),
             current: None,
             aborted: Vec::new(),
             transitions: 0,
@@ -133,6 +137,13 @@ impl Controller {
     ) {
         if (self.has_quorum, &self.excluded, &self.held) != (has_quorum, &excluded, &held) {
             (self.has_quorum, self.excluded, self.held) = (has_quorum, excluded, held);
+            self.abort();
+        }
+    }
+
+    pub fn set_shutdown_locks(&mut self, locks: &ShutdownLocks) {
+        if self.shutdown_locks != *locks {
+            self.shutdown_locks.clone_from(locks);
             self.abort();
         }
     }
@@ -326,12 +337,14 @@ impl Controller {
                 .and_then(|member| member.status(configuration, node))
                 .unwrap_or_else(|| absent_status(node))
         };
-        Status {
+        let mut status = Status {
             has_quorum: self.has_quorum,
             dc_id: configuration.node(&self.coordinator).map(|node| node.id.clone()),
             has_lost_quorum: false,
             nodes: configuration.nodes.iter().map(node_status).collect(),
-        }
+        };
+        add_shutdown_locks(&mut status, configuration, &self.shutdown_locks);
+        status
     }
 
     /// Issues the ready actions of a transition, except those in the `frozen` components.

@@ -15,12 +15,14 @@ mod executor;
 mod halt;
 mod holds;
 pub mod management;
+mod shutdown_locks;
 mod task;
 
 pub use controller::{Controller, MemberReport, Order};
 pub use executor::{AttributeError, Completion, Executor, ExecutorSnapshot, Job};
 pub use halt::{Extent, Halt, kept_without_quorum};
 pub use holds::{AbsenceState, Accounted, Holds, Limit, Situation, left_running, limits};
+pub use shutdown_locks::{LockTable, LockedMember};
 pub use task::{Origin, Task, Ticket};
 
 /// A moment on both clocks: timers use the monotonic one, and histories the wall clock.

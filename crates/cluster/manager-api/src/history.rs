@@ -45,6 +45,7 @@ pub fn member_status(
                 id: id.clone(),
                 agent: history.agent.clone(),
                 operations: history.operations.clone(),
+                locked_since_s: None,
             }),
             None => from_summary(id, instance, primitive, &seen_by_rules),
         });
@@ -157,6 +158,7 @@ fn from_summary(
         id: id.to_owned(),
         agent: primitive.map_or_else(unknown, |primitive| primitive.agent.clone()),
         operations: [last].into_iter().chain(failure).collect(),
+        locked_since_s: None,
     })
 }
 

@@ -8,9 +8,11 @@
 mod history;
 mod report;
 mod request;
+mod shutdown_locks;
 mod status;
 
 pub use history::{absent_status, fingerprint, member_status, results};
 pub use report::{Attribute, Condition, History, Instance, Level, NodeAttributes, OpResult, Report, Verb};
 pub use request::{Adjustment, AttributeUpdate, Move, Reply, Request};
+pub use shutdown_locks::{ShutdownLock, ShutdownLocks, add_shutdown_locks};
 pub use status::{Status, as_scheduled};

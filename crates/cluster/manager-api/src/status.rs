@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::history::{absent_status, add_pending, member_status};
 use crate::report::{NodeAttributes, Report};
+use crate::shutdown_locks::{ShutdownLocks, add_shutdown_locks};
 
 /// The coordinator's view of the cluster, or the local node's own while there is no coordinator.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
@@ -38,6 +39,8 @@ pub struct Status {
     /// Why primitives are not running or not promoted, in plain words, by their ids.
     #[serde(default)]
     pub obstacles: BTreeMap<String, String>,
+    #[serde(default, skip_serializing_if = "ShutdownLocks::is_empty")]
+    pub shutdown_locks: ShutdownLocks,
     /// Whether `cib` has a lock manager resource, for clients that do not interpret the CIB. Only replies on the
     /// local socket carry it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -48,12 +51,14 @@ impl Status {
     /// The CIB's status section as Pacemaker would have it. `configuration` must be read from [`Self::cib`].
     pub fn section(&self, configuration: &Configuration) -> cluster_model::Status {
         let dc: Option<&Node> = self.coordinator.as_ref().and_then(|name| configuration.node(name));
-        cluster_model::Status {
+        let mut section = cluster_model::Status {
             has_quorum: self.has_quorum,
             dc_id: dc.map(|node| node.id.clone()),
             has_lost_quorum: false,
             nodes: configuration.nodes.iter().map(|node| self.node_status(configuration, node)).collect(),
-        }
+        };
+        add_shutdown_locks(&mut section, configuration, &self.shutdown_locks);
+        section
     }
 
     /// What the daemon's scheduler sees. Unclean nodes are cleanly down in it: what may still run on them is in
@@ -65,6 +70,7 @@ impl Status {
                 *status = absent_status(node);
             }
         }
+        add_shutdown_locks(&mut section, configuration, &self.shutdown_locks);
         (as_scheduled(configuration), section)
     }
 

@@ -39,6 +39,10 @@ pub struct ClusterOptions {
     pub fences_concurrently: bool,
     pub priority_fencing_delay: Duration,
     pub dc_deadtime: Duration,
+    /// `shutdown-lock`.
+    pub locks_at_shutdown: bool,
+    /// `shutdown-lock-limit`; zero for none.
+    pub shutdown_lock_limit: Duration,
     /// `cluster-recheck-interval`; zero for never.
     pub recheck_interval: Duration,
     /// `batch-limit`: the most agent actions that run at once in the cluster.
@@ -80,6 +84,14 @@ pub enum HealthStrategy {
     Custom,
 }
 
+impl ClusterOptions {
+    /// The first second in which a shutdown lock from this time does not hold any more.
+    pub fn shutdown_lock_expiry_s(&self, since_s: i64) -> Option<i64> {
+        let limit_s = self.shutdown_lock_limit.as_secs();
+        (limit_s > 0).then(|| since_s.saturating_add_unsigned(limit_s + 1))
+    }
+}
+
 impl Default for ClusterOptions {
     fn default() -> Self {
         Self {
@@ -101,6 +113,8 @@ impl Default for ClusterOptions {
             fences_concurrently: false,
             priority_fencing_delay: Duration::ZERO,
             dc_deadtime: Duration::from_secs(20),
+            locks_at_shutdown: false,
+            shutdown_lock_limit: Duration::ZERO,
             recheck_interval: Duration::from_secs(15 * 60),
             batch_limit: None,
             migration_limit: None,

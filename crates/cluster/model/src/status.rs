@@ -50,6 +50,8 @@ pub struct ResourceHistory {
     pub agent: Agent,
     /// In any order.
     pub operations: Vec<OperationRecord>,
+    /// `shutdown-lock`: when the node shut down with the resource, which may not start elsewhere.
+    pub locked_since_s: Option<i64>,
 }
 
 /// A `<lrm_rsc_op>`. Nodes send it to each other, so its field names are a wire format.

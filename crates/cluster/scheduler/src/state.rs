@@ -55,6 +55,8 @@ pub struct ResourceState {
     pub is_blocked: bool,
     /// It has a history, but is not configured or exceeds `clone-max`.
     pub is_orphan: bool,
+    /// The node that it waits for, because of `shutdown-lock`.
+    pub locked_to: Option<String>,
     /// The action that is in progress.
     pub pending: Option<String>,
 }

@@ -54,6 +54,11 @@ pub enum ActionKind {
         resource: String,
         node: String,
     },
+    /// Removes a shutdown lock that is over, with the resource's history on that node.
+    Unlock {
+        resource: String,
+        node: String,
+    },
 }
 
 /// A call of a resource agent.

@@ -202,7 +202,7 @@ impl<'a> Simulation<'a> {
                     key.and_then(|key| key.split('#').next()) != Some(resource)
                 });
             }
-            ActionKind::DeleteHistory { resource, node } => {
+            ActionKind::DeleteHistory { resource, node } | ActionKind::Unlock { resource, node } => {
                 self.node(node)?.resources.retain(|history| !is_history_of(history, resource));
             }
             // Pacemaker's simulation also leaves a node online that is allowed to shut down.
@@ -276,7 +276,7 @@ impl<'a> Simulation<'a> {
         }
         let index: usize = node.resources.iter().position(|own| own.id == id).unwrap_or_else(|| {
             let agent = primitive.map(|primitive| primitive.agent.clone()).unwrap_or_default();
-            node.resources.push(ResourceHistory { id, agent, operations: Vec::new() });
+            node.resources.push(ResourceHistory { id, agent, ..ResourceHistory::default() });
             node.resources.len() - 1
         });
         let records: &mut Vec<OperationRecord> = &mut node.resources[index].operations;

@@ -2,6 +2,7 @@
 
 mod cib;
 mod cluster;
+mod cluster_alerts;
 mod cluster_changes;
 mod cluster_settings;
 mod cluster_stop;

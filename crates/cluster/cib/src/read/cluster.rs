@@ -37,6 +37,7 @@ pub fn properties<'a>(reader: &mut Reader<'a>, section: &'a Element) -> (Cluster
         ("enable-startup-probes", &mut options.probes_at_startup),
         ("stonith-enabled fencing-enabled", &mut options.is_fencing_enabled),
         ("have-watchdog", &mut options.has_external_fencing),
+        ("shutdown-lock", &mut options.locks_at_shutdown),
         ("startup-fencing", &mut options.fences_unseen_nodes),
         ("concurrent-fencing", &mut options.fences_concurrently),
     ] {
@@ -45,6 +46,7 @@ pub fn properties<'a>(reader: &mut Reader<'a>, section: &'a Element) -> (Cluster
     for (names, duration) in [
         ("stonith-timeout fencing-timeout", &mut options.fence_timeout),
         ("priority-fencing-delay", &mut options.priority_fencing_delay),
+        ("shutdown-lock-limit", &mut options.shutdown_lock_limit),
         ("dc-deadtime", &mut options.dc_deadtime),
         ("cluster-recheck-interval", &mut options.recheck_interval),
     ] {

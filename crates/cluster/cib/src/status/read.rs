@@ -64,6 +64,7 @@ fn history(resource: &Element) -> Result<ResourceHistory, StatusError> {
             name: text("type").unwrap_or_default(),
         },
         operations: resource.all("lrm_rsc_op").map(record).collect::<Result<_, _>>()?,
+        locked_since_s: number(resource, "shutdown-lock")?.filter(|since_s| *since_s != 0),
     })
 }
 

@@ -64,7 +64,7 @@ fn node(node: &NodeStatus) -> Element {
 }
 
 fn history(history: &ResourceHistory, node: &NodeStatus) -> Element {
-    let ResourceHistory { id, agent, operations } = history;
+    let ResourceHistory { id, agent, operations, locked_since_s } = history;
     let is_single = |record: &&OperationRecord| !record.is_last_failure && record.interval_ms == 0;
     // As an unsigned number, the call id of a pending action is the greatest.
     let last: Option<&OperationRecord> =
@@ -83,6 +83,7 @@ fn history(history: &ResourceHistory, node: &NodeStatus) -> Element {
         ("class", Some(agent.class.clone())),
         ("provider", agent.provider.clone()),
         ("type", Some(agent.name.clone())),
+        ("shutdown-lock", locked_since_s.map(|since_s| since_s.to_string())),
     ];
     containing(element("lrm_resource", attributes), records)
 }

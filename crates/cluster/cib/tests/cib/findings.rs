@@ -51,7 +51,7 @@ const STATEMENTS: &[(&str, &str, &str)] = &[
     ("clone dbs db meta clone-max=two", "clone-max=two", "db web"),
     ("location db db 5: a", "duplicate", ""),
     ("rsc_defaults multiple-active=blok", "multiple-active=blok in rsc_defaults", ALL),
-    ("property shutdown-lock=true", "shutdown-lock=true", ""),
+    ("property remove-after-stop=true", "remove-after-stop=true", ""),
     ("property maintenance-mode=maybe", "maintenance-mode=maybe", ALL),
     ("property maintainance-mode=true", "did you mean maintenance-mode?", ""),
     ("node 1: a attributes stanby=on", "did you mean standby?", ""),
@@ -262,7 +262,7 @@ fn own_names_and_features_that_are_off_are_accepted() {
         primitive db Dummy meta owner=me allow-migrate=false op reload timeout=9 op monitor interval=9 start-delay=5 depth=0
         clone dbs db meta globally-unique=false clone-node-max=1 interleave=false
         property mysql_replication: db_REPL_INFO=a|b
-        property shutdown-lock=no stonith-watchdog-timeout=0s";
+        property remove-after-stop=no stonith-watchdog-timeout=0s";
     let reading = read(&cib(text));
     assert!(reading.findings.is_empty(), "{:?}", reading.findings);
     assert_eq!(

@@ -90,6 +90,9 @@ fn is_instant(kind: &ActionKind) -> bool {
     match kind {
         ActionKind::Agent(action) => !action.interval.is_zero(),
         ActionKind::Cancel(_) | ActionKind::Pseudo { .. } | ActionKind::Shutdown { .. } => true,
-        ActionKind::Fence(_) | ActionKind::ClearFailures { .. } | ActionKind::DeleteHistory { .. } => false,
+        ActionKind::Fence(_)
+        | ActionKind::ClearFailures { .. }
+        | ActionKind::DeleteHistory { .. }
+        | ActionKind::Unlock { .. } => false,
     }
 }

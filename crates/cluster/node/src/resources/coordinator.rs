@@ -4,6 +4,7 @@ mod absent;
 mod connections;
 mod orders;
 mod requests;
+mod shutdown_locks;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,13 +14,13 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
 
 use cluster_cib::Element;
-use cluster_controller::{Controller, MemberReport};
+use cluster_controller::{Controller, LockTable, MemberReport};
 use cluster_engine::dlm::LockspaceCoordinator;
 use cluster_manager_api::{Reply, Report};
 use cluster_model::{Configuration, NoQuorumPolicy};
 
 use super::cib::{Cib, version};
-use super::message::{Absent, CoordinatorMessage, MemberMessage};
+use super::message::{Absent, CoordinatorMessage, MemberMessage, ShutdownReport};
 use super::now;
 use crate::channel::{ChannelSender, Channels};
 use crate::node::{AbsenceState, AbsenceStates, MembershipStatus, Node};
@@ -63,6 +64,8 @@ struct Follower {
     absences: Option<AbsenceStates>,
     /// What it was told of them since.
     sent_absent: Option<Absent>,
+    shutdown: Option<ShutdownReport>,
+    sent_locks: Option<LockTable>,
     /// The requests that are answered when its report has this number.
     awaiting_report: BTreeMap<u64, Requester>,
 }
@@ -86,6 +89,8 @@ struct Term<'a> {
     /// The requests that are answered when all members have stored the current CIB.
     awaiting_cib: Vec<Requester>,
     verdict: absent::Verdict,
+    /// At least as new as any member's.
+    shutdown_locks: LockTable,
     cut_off_since: Option<Instant>,
     /// Whether the controller was polled in the last round.
     is_acting: bool,
@@ -124,6 +129,7 @@ impl Coordinator {
             cib: None,
             awaiting_cib: Vec::new(),
             verdict: absent::Verdict::default(),
+            shutdown_locks: LockTable::default(),
             cut_off_since: None,
             is_acting: false,
         };
@@ -212,7 +218,10 @@ impl Term<'_> {
                 absence_states,
                 attributes,
                 pending,
+                shutdown,
             } => {
+                shutdown.iter().for_each(|own| self.shutdown_locks.merge(&own.locks));
+                follower.shutdown = shutdown;
                 if attributes.is_some() && self.controller.latest(name).is_none() {
                     follower.send(&CoordinatorMessage::Capable);
                 }
@@ -294,6 +303,8 @@ impl Term<'_> {
         if has_lease {
             self.notify_absent(&configuration);
         }
+        // A member's report ends the wait for the locks, so no timer is needed meanwhile.
+        self.is_acting = self.is_acting && self.share_shutdown_locks(&configuration);
         if self.is_acting {
             self.controller.restrict(has_quorum, evicted, self.verdict.holds().held().clone());
             self.controller.poll(now()).into_iter().for_each(|order| self.carry_out(order));

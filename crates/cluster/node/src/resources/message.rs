@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cluster_controller::Task;
+use cluster_controller::{LockTable, Task};
 use cluster_engine::dlm::LockspaceUpdate;
 use cluster_format::{NodeId, ViewId};
 use cluster_manager_api::{AttributeUpdate, NodeAttributes, Reply, Report, Request, Verb};
@@ -70,6 +70,8 @@ pub enum CoordinatorMessage {
         number: u64,
         resource: String,
     },
+    /// Only for members whose reports have `shutdown`.
+    ShutdownLocks(LockTable),
     /// The first and only message of a connection from another node's fencer.
     Fencer(crate::node::FencerMessage),
 }
@@ -93,6 +95,14 @@ pub struct Absent {
     pub awaited: BTreeSet<NodeId>,
 }
 
+/// A member's part in `shutdown-lock`.
+#[derive(Debug, Deserialize, Serialize)]
+pub struct ShutdownReport {
+    /// It is leaving because it was told to, and not because it has lost quorum.
+    pub is_shutting_down: bool,
+    pub locks: LockTable,
+}
+
 #[derive(Debug, Deserialize, Serialize)]
 pub enum MemberMessage {
     Report {
@@ -113,6 +123,9 @@ pub enum MemberMessage {
         /// The numbers of the tasks that have not ended.
         #[serde(default)]
         pending: Option<BTreeSet<u64>>,
+        /// Releases up to 0.2.0 do not send this.
+        #[serde(default)]
+        shutdown: Option<ShutdownReport>,
     },
     /// The node's CIB. It is sent first, and again whenever the node has stored another.
     #[serde(rename = "Has")]

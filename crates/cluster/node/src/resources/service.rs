@@ -18,7 +18,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use cluster_agents::orphans::{self, Orphans};
-use cluster_controller::Executor;
+use cluster_controller::{Executor, LockTable};
 
 use super::cib::Cib;
 use super::now;
@@ -67,6 +67,8 @@ struct State {
     executor: Executor,
     survey: report::Survey,
     alerts: alerts::Alerts,
+    /// The copy that the coordinator has sent last.
+    shutdown_locks: LockTable,
     /// The connection to the current coordinator.
     session: Option<Session>,
     sessions: u64,
@@ -108,6 +110,7 @@ impl ResourceService {
             is_stale: false,
             survey: report::Survey::new(node.own_name()),
             alerts: alerts::Alerts::default(),
+            shutdown_locks: LockTable::default(),
             session: None,
             sessions: 0,
             halts: 0,

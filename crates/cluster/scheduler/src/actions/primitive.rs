@@ -25,6 +25,12 @@ impl<'a> Plan<'a> {
                 Demand::Stop(node) | Demand::StopAfterMigration(node) => (STOP, node),
                 Demand::Demote(node) => (DEMOTE, node),
                 Demand::ClearFailures(node) => (Task::ClearFailures, node),
+                Demand::Unlock(node) => {
+                    // It only changes the status, so the node may be offline.
+                    let unlock = self.add(Some(resource), Task::Unlock, Some(node));
+                    self[unlock].is_required = true;
+                    continue;
+                }
             };
             let action: ActionId = self.want(resource, task, Some(node), true);
             self[action].ends_migration |= demand == Demand::StopAfterMigration(node);

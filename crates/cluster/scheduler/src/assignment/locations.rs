@@ -12,6 +12,7 @@ impl<'a> Assigner<'_, 'a> {
         for location in self.configuration.locations.iter().rev() {
             self.apply_location(location);
         }
+        self.apply_shutdown_locks();
         self.apply_health();
         let primitives: Vec<ResourceId> = self.all_primitives();
         for &primitive in &primitives {

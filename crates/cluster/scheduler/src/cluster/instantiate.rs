@@ -46,6 +46,7 @@ impl<'a> Cluster<'a> {
             uses_unfencing: configuration
                 .primitives()
                 .any(|primitive| mentions_unfencing(&primitive.options)),
+            shutdown_locks: Default::default(),
             recheck_s: configuration.valid_until_s,
             warnings: Vec::new(),
         };

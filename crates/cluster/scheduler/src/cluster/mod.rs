@@ -36,6 +36,8 @@ pub struct Cluster<'a> {
     pub colocations: Vec<Colocation<'a>>,
     pub histories: Vec<History<'a>>,
     pub failed_actions: Vec<(&'a ResourceHistory, NodeId, &'a OperationRecord)>,
+    /// The node that each locked resource waits for.
+    pub shutdown_locks: HashMap<ResourceId, NodeId>,
     pub has_fence_device: bool,
     pub uses_unfencing: bool,
     pub recheck_s: Option<i64>,

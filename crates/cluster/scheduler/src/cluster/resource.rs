@@ -35,6 +35,8 @@ pub enum Demand {
     /// The resource has migrated away from this node, which has not stopped it yet.
     StopAfterMigration(NodeId),
     ClearFailures(NodeId),
+    /// Its shutdown lock on this node is over.
+    Unlock(NodeId),
 }
 
 pub struct Resource<'a> {

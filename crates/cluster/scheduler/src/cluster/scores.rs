@@ -31,6 +31,8 @@ pub enum Cause<'a> {
     Failure(&'a OperationRecord),
     /// The primitive that has reached its `migration-threshold`, and its fail count.
     Threshold(ResourceId, Score),
+    /// The node that it is locked to.
+    ShutdownLock(NodeId),
     MultipleActive,
     Unmanaged,
     Orphan,

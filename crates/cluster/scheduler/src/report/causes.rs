@@ -52,6 +52,10 @@ pub fn cause(cluster: &Cluster<'_>, resource: ResourceId, note: &Note<'_>) -> St
         Cause::Location(id) if is_against => format!("location {id} keeps it away"),
         Cause::Location(id) => format!("location {id} prefers the node"),
         Cause::Stickiness => "it runs there (resource-stickiness)".to_owned(),
+        Cause::ShutdownLock(home) => format!(
+            "it is locked to {0} (shutdown-lock); `crm_resource --refresh --resource {1} --node {0}` releases it",
+            cluster[home].name, cluster[resource].name
+        ),
         Cause::Health => "the node's #health attributes (node-health-strategy)".to_owned(),
         Cause::ExclusiveDiscovery => {
             "a location with resource-discovery=exclusive names other nodes".to_owned()

@@ -214,6 +214,7 @@ fn kind(plan: &Plan<'_>, action: &actions::Action<'_>) -> ActionKind {
         }
         Task::Shutdown => ActionKind::Shutdown { node },
         Task::ClearFailures => ActionKind::ClearFailures { resource, node },
+        Task::Unlock => ActionKind::Unlock { resource, node },
         Task::DeleteHistory => ActionKind::DeleteHistory { resource, node },
         Task::Cancel(_, interval_ms) => ActionKind::Cancel(call(resource, node, interval_ms)),
         Task::Recurring(_, interval_ms) => ActionKind::Agent(call(resource, node, interval_ms)),

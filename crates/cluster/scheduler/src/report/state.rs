@@ -71,6 +71,7 @@ fn resource_state(cluster: &Cluster<'_>, id: ResourceId) -> ResourceState {
         is_failure_ignored: own.is_failure_ignored,
         is_blocked: own.is_blocked,
         is_orphan: own.is_orphan,
+        locked_to: cluster.shutdown_locks.get(&id).map(|&node| cluster[node].name.to_owned()),
         pending: own.pending.map(|(action, _)| action.to_owned()),
     }
 }

@@ -10,6 +10,7 @@ mod migration;
 mod nodes;
 mod records;
 mod replay;
+mod shutdown_locks;
 
 use cluster_model::{Configuration, MultipleActive, ResourceHistory, Role, Score, Status};
 
@@ -48,6 +49,7 @@ pub fn interpret<'a>(
             }
         }
     }
+    cluster.read_shutdown_locks();
     cluster
 }
 

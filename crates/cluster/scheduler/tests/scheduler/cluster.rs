@@ -128,7 +128,7 @@ fn add_history(node: &mut NodeStatus, configuration: &Configuration, word: &str)
         }
     }
     let agent: Agent = primitive.map(|own| own.agent.clone()).unwrap_or_default();
-    node.resources.push(ResourceHistory { id: id.to_owned(), agent, operations });
+    node.resources.push(ResourceHistory { id: id.to_owned(), agent, operations, locked_since_s: None });
 }
 
 /// The summary in one line, without reasons and instance numbers.
@@ -160,6 +160,7 @@ pub fn label(kind: &ActionKind) -> Option<String> {
         ActionKind::Shutdown { node } => format!("shutdown {node}"),
         ActionKind::ClearFailures { resource, node } => format!("{resource} clear {node}"),
         ActionKind::DeleteHistory { resource, node } => format!("{resource} delete {node}"),
+        ActionKind::Unlock { resource, node } => format!("{resource} unlock {node}"),
         ActionKind::Pseudo { .. } => return None,
     })
 }

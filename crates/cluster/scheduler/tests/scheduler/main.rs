@@ -5,3 +5,4 @@ mod decisions;
 mod graphs;
 mod limits;
 mod reasons;
+mod shutdown_locks;

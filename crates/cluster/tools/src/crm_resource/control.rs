@@ -93,12 +93,9 @@ pub fn forget(context: &Context<'_>, output: &mut Output) -> Result<(), Failure>
         context.inform(output, format!("Cleaned up all resources on {}", node.unwrap_or("all nodes")));
         return Ok(());
     };
-    let nodes = context
-        .snapshot
-        .state()
-        .nodes
-        .iter()
-        .filter(|own| own.is_online && node.is_none_or(|name| name == own.name));
+    let nodes = context.snapshot.state().nodes.iter().filter(|own| {
+        node.map_or(own.is_online, |name| name == own.name && (own.is_online || line.command.refresh))
+    });
     for node in nodes {
         primitives.iter().for_each(|id| context.inform(output, format!("Cleaned up {id} on {}", node.name)));
     }

@@ -21,6 +21,9 @@ pub fn describe(action: &ActionKind) -> String {
         ActionKind::DeleteHistory { resource, node } => {
             format!("Resource action: {resource:<15} delete on {node}")
         }
+        ActionKind::Unlock { resource, node } => {
+            format!("Cluster action:  lrm_delete for {resource} on {node}")
+        }
         ActionKind::Pseudo { name, .. } => format!("Pseudo action:   {name}"),
         ActionKind::Fence(fence) => format!("Fencing {} ({})", fence.node, fence.action),
         ActionKind::Shutdown { node } => format!("Cluster action:  do_shutdown on {node}"),
@@ -45,6 +48,7 @@ fn label(action: &ActionKind) -> Label<'_> {
         ActionKind::Cancel(own) => ("rsc_op", "cancel", &own.resource, &own.node, interval_ms(own)),
         ActionKind::DeleteHistory { resource, node } => ("rsc_op", "delete", resource, node, 0),
         ActionKind::ClearFailures { resource, node } => ("crm_event", "clear_failcount", resource, node, 0),
+        ActionKind::Unlock { resource, node } => ("crm_event", "lrm_delete", resource, node, 0),
         ActionKind::Pseudo { name, resource } => {
             let operation = || name.strip_prefix(resource.as_ref()?)?.strip_prefix('_')?.strip_suffix("_0");
             let operation: &str = operation().unwrap_or(name);

@@ -54,6 +54,8 @@ impl View<'_> {
         let nodes: &[String] = &primitive.running_on;
         let node: Option<&String> =
             nodes.first().filter(|_| nodes.len() == 1 && node_name == NodeName::Shown);
+        let node = node
+            .or(primitive.locked_to.as_ref().filter(|_| nodes.is_empty() && node_name == NodeName::Shown));
         let mut line: String = format!("{}\t({}):\t ", self.printable_id(&primitive.id), agent(primitive));
         if primitive.is_orphan {
             line += "ORPHANED ";
@@ -74,6 +76,7 @@ impl View<'_> {
             self.target_role(primitive) == TargetRole::Unpromoted && self.is_promotable(primitive);
         line += &flags(&[
             (is_unclean, "UNCLEAN"),
+            (node.is_some() && node == primitive.locked_to.as_ref(), "LOCKED"),
             (primitive.pending.as_deref() == Some("monitor"), "Monitoring"),
             (self.is_disabled(primitive), "disabled"),
             (is_kept_unpromoted, "target-role:Unpromoted"),

@@ -141,6 +141,7 @@ impl View<'_> {
                 "active" = self.is_partly_active(resource), "orphaned" = resource.is_orphan,
                 "blocked" = resource.is_blocked, "managed" = resource.is_managed, "failed" = resource.is_failed,
                 "failure_ignored" = resource.is_failure_ignored, "nodes_running_on" = resource.running_on.len(),
+                "locked_to" => resource.locked_to.as_deref(),
                 "pending" => resource.pending.as_deref().filter(|action| *action == "monitor").map(|_| "Monitoring");
                 resource.running_on.iter().filter_map(|name| self.node(name)).map(place)),
             ResourceKind::Group => {

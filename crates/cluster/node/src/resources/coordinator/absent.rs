@@ -113,7 +113,7 @@ impl Term<'_> {
         }
     }
 
-    fn pooled_states(&self, is_in_maintenance: bool) -> BTreeMap<String, AbsenceState> {
+    pub(super) fn pooled_states(&self, is_in_maintenance: bool) -> BTreeMap<String, AbsenceState> {
         let least: AbsenceState =
             if is_in_maintenance { AbsenceState::UnseenInMaintenance } else { AbsenceState::Unseen };
         let best = |node: NodeId| {

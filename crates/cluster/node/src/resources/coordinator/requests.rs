@@ -119,6 +119,12 @@ impl Term<'_> {
     }
 
     fn clean_up(&mut self, resource: Option<String>, node: Option<String>) -> Result<Answer, Refusal> {
+        if let Some((resource, node)) = resource.as_ref().zip(node.as_ref())
+            && self.release_shutdown_lock(resource, node)
+            && !self.followers.contains_key(node)
+        {
+            return Ok(Answer::Now(Reply::Done));
+        }
         node.iter().try_for_each(|node| self.require_member(node))?;
         let is_unknown = |name: &&String| {
             self.cib.as_ref().is_some_and(|cib| cib.configuration().primitives_of(name).is_empty())
@@ -217,6 +223,7 @@ impl Term<'_> {
             is_in_transition: is_forming
                 || (self.is_acting || self.membership.has_write_lease) && self.controller.is_in_transition(),
             obstacles: self.cib.as_ref().map(|cib| self.obstacles(cib.configuration())).unwrap_or_default(),
+            shutdown_locks: self.shutdown_locks.locks().clone(),
             has_lock_manager: None,
         }
     }

@@ -20,7 +20,7 @@ use crate::channel::{Channel, ChannelSender, Link};
 use crate::node::MembershipStatus;
 use crate::resources::cib::Cib;
 use crate::resources::message::{
-    Absent, Command, CoordinatorMessage, MemberMessage, WireViewId, wire_view_id,
+    Absent, Command, CoordinatorMessage, MemberMessage, ShutdownReport, WireViewId, wire_view_id,
 };
 use crate::resources::now;
 
@@ -202,6 +202,10 @@ impl ResourceService {
                     absence_states: Some(self.node.membership().absence_states),
                     attributes: Some(state.executor.attributes()),
                     pending: Some(state.executor.pending(Origin::Session(number))),
+                    shutdown: Some(ShutdownReport {
+                        is_shutting_down: state.is_evacuating,
+                        locks: state.shutdown_locks.clone(),
+                    }),
                 },
             };
             drop(state);
@@ -277,6 +281,10 @@ impl ResourceService {
             }
             CoordinatorMessage::Absent(Absent { absence_states, unmanaged, awaited }) => {
                 self.node.merge_absences(absence_states, unmanaged, awaited)
+            }
+            CoordinatorMessage::ShutdownLocks(locks) => {
+                state.shutdown_locks = locks;
+                session.queue_report();
             }
             CoordinatorMessage::Reply(request_id, reply) => {
                 // The client may have given up.
