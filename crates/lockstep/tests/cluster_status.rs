@@ -138,6 +138,8 @@ fn mistakes_are_refused_by_name() {
     files.refuses("crm_simulate -x running.xml -t tomorrow", 64, "ISO 8601");
     files.refuses("crm_simulate -x missing.xml", 66, "missing.xml");
     files.refuses("crm_mon --daemonize", 64, "--daemonize requires");
+    files.refuses("crm_resource --list-cts", 64, "--list-cts is unsupported");
+    files.refuses("crm -R status", 2, "--regression-tests is unsupported");
     files.refuses("crm_mon --include=nodez", 64, "nodes");
     files.refuses("cluster explain -x running.xml stie", 1, "did you mean `site`?");
     files.refuses("cluster explain -x running.xml site --if-lost Betta", 1, "there is no node `Betta`");

@@ -33,6 +33,14 @@ pub fn command_line() -> clap::Command {
 
 pub fn crm(args: Vec<OsString>) -> ExitCode {
     let line: Crm = cli::parse(arguments::without_load_format(args), 2);
+    if let Some(option) = line.refused.first() {
+        eprintln!("crm: crm shell's option {option} is unsupported; see `crm --help`");
+        return ExitCode::from(2);
+    }
+    line.cib
+        .iter()
+        .filter(|name| *name != "live")
+        .for_each(|name| manager::use_file(&manager::shadow_file(name)));
     let mut shell: Shell = Shell::new(line.options);
     let done: CommandResult = match (&line.level, &line.file) {
         (Some(level), None) if level.entered().is_none() => shell.run(level).and_then(|()| shell.commit()),

@@ -26,6 +26,7 @@ pub fn command_line() -> clap::Command {
 
 pub fn crm_resource(args: Vec<OsString>) -> ExitCode {
     let line: CommandLine = tool::parse(&args);
+    line.xml_file.iter().for_each(|path| crate::manager::use_file(path));
     tool::run("crm_resource", &args, &line.output, |output| execute(&line, output))
 }
 

@@ -32,7 +32,8 @@ pub fn crm_ticket(args: Vec<OsString>) -> ExitCode {
         let has_tickets: bool =
             cib.descendants().iter().any(|own| ["ticket_state", "rsc_ticket"].contains(&own.name.as_str()));
         if has_tickets || !line.others.is_empty() {
-            let message: &str = "tickets are unsupported: run this cluster under Pacemaker itself";
+            let option = line.others.first().map(|word| format!("{word}: ")).unwrap_or_default();
+            let message = format!("{option}tickets are unsupported: run this cluster under Pacemaker itself");
             return Err(Failure::new(tool::exit::UNIMPLEMENTED, message));
         }
         Ok(())

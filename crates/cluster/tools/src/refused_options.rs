@@ -1,5 +1,8 @@
 //! Parses a Pacemaker tool's command line, and refuses by name those of its options that Lockstep lacks.
 
+#[cfg(test)]
+mod tests;
+
 use std::ffi::OsString;
 
 use clap::{Arg, ArgMatches, Command, Parser};

@@ -20,23 +20,89 @@ Any other words are one statement. Without words, statements and commands are re
 ///
 /// Commands may be abbreviated. Without a command, commands are read from standard input.
 #[derive(Parser)]
-#[command(name = "crm", args_override_self = true, infer_subcommands = true)]
+#[command(name = "crm", version, args_override_self = true, infer_subcommands = true)]
 pub struct Crm {
     #[command(flatten)]
     pub options: Options,
     /// Read commands from this file
     #[arg(short, long)]
     pub file: Option<String>,
+    /// Work on this shadow CIB instead of the cluster
+    #[arg(short, long, value_name = "NAME")]
+    pub cib: Option<String>,
+    /// No effect: the output is always plain
+    #[arg(short = 'D', long, value_name = "TYPE", value_parser = ["plain", "color"])]
+    display: Option<String>,
+    /// No effect: there is no debug output
+    #[arg(short, long)]
+    debug: bool,
+    #[command(flatten)]
+    pub refused: Refused,
     #[command(subcommand)]
     pub level: Option<Level>,
 }
+
+/// The options of crm shell that Lockstep lacks.
+#[derive(Args)]
+pub struct Refused {
+    /// Unsupported
+    #[arg(short, long, hide = true)]
+    no: bool,
+    /// Unsupported
+    #[arg(short = 'R', long, hide = true)]
+    regression_tests: bool,
+    /// Unsupported
+    #[arg(short = 'H', long, hide = true)]
+    history: Option<String>,
+    /// Unsupported
+    #[arg(long, hide = true)]
+    scriptdir: Option<String>,
+    /// Unsupported
+    #[arg(short = 'X', hide = true)]
+    profile: Option<String>,
+    /// Unsupported
+    #[arg(short, long, hide = true)]
+    opt: Option<String>,
+}
+
+impl Refused {
+    pub fn first(&self) -> Option<&'static str> {
+        let given = [
+            ("--no", self.no),
+            ("--regression-tests", self.regression_tests),
+            ("--history", self.history.is_some()),
+            ("--scriptdir", self.scriptdir.is_some()),
+            ("-X", self.profile.is_some()),
+            ("--opt", self.opt.is_some()),
+        ];
+        given.into_iter().find_map(|(name, is_given)| is_given.then_some(name))
+    }
+}
+
+/// crm shell's words for options of `crm_mon`.
+pub const STATUS_VIEWS: [(&str, &str); 14] = [
+    ("full", "-ncrft"),
+    ("bynode", "-n"),
+    ("inactive", "-r"),
+    ("ops", "-o"),
+    ("timing", "-t"),
+    ("failcounts", "-f"),
+    ("verbose", "-V"),
+    ("quiet", "-Q"),
+    ("xml", "--as-xml"),
+    ("simple", "-s"),
+    ("tickets", "-c"),
+    ("noheaders", "-D"),
+    ("detail", "-R"),
+    ("brief", "-b"),
+];
 
 #[derive(Args, Clone, Copy)]
 pub struct Options {
     /// Wait until the cluster has finished acting on the change
     #[arg(short, long)]
     pub wait: bool,
-    /// Accept unknown agents and parameters, and rename or erase resources that are running
+    /// Accept unknown agents and parameters, rename or erase resources that are running, and ask no questions
     #[arg(short = 'F', long)]
     pub force: bool,
     /// Allow several nodes to write the same data without working fencing
@@ -55,7 +121,11 @@ pub struct SessionCommand {
 #[derive(Subcommand)]
 pub enum Level {
     /// Show nodes, resources and failures
-    Status,
+    Status {
+        /// Show it as crm_mon does with the corresponding option
+        #[arg(value_name = "VIEW", value_parser = STATUS_VIEWS.map(|(word, _)| word))]
+        views: Vec<String>,
+    },
     /// Show or change the configuration
     #[command(after_help = STATEMENTS)]
     Configure {
@@ -351,6 +421,11 @@ pub enum Node {
     Fence {
         /// The name of the node to fence
         node: String,
+    },
+    /// Confirm that an absent node is powered off; for a member, forget its failures
+    Clearstate {
+        /// The node (default: this one)
+        node: Option<String>,
     },
     /// List the nodes
     #[command(visible_aliases = ["status", "list"])]

@@ -1,14 +1,16 @@
 //! `crm node`: standby, maintenance, attributes and fencing.
 
+use std::io::IsTerminal;
+
 use cluster_cib::{EditError, Element};
 use cluster_manager_api::{Adjustment, Request};
 
 use super::arguments::{Access, Attribute, Node};
 use super::{adjust, delegate};
 use crate::display::{self, Snapshot};
-use crate::{CommandResult, crm_attribute, manager};
+use crate::{CommandResult, crm_attribute, crm_resource, manager, stonith_admin};
 
-pub fn run(command: &Node) -> CommandResult {
+pub fn run(command: &Node, is_forced: bool) -> CommandResult {
     match command {
         Node::Standby(nodes) => standby(&nodes.names),
         Node::Online(nodes) => or_local(&nodes.names).into_iter().try_for_each(online),
@@ -17,12 +19,30 @@ pub fn run(command: &Node) -> CommandResult {
         Node::Attribute(attribute) => access(attribute, "--type=nodes"),
         Node::StatusAttr(attribute) => access(attribute, "--type=status"),
         Node::Utilization(attribute) => access(attribute, "--utilization"),
-        Node::Fence { .. } if manager::file().is_some() => {
-            Err("fencing needs a running cluster, but the CIB is a file".into())
+        Node::Fence { .. } | Node::Clearstate { .. } if manager::file().is_some() => {
+            Err("this needs a running cluster, but the CIB is a file".into())
         }
         Node::Fence { node } => Ok(manager::call(&Request::Fence { node: node.clone() }).map(drop)?),
+        Node::Clearstate { node } => {
+            clear_state(crate::tool::node_name(node.as_deref()).map_err(|why| why.message)?, is_forced)
+        }
         Node::Show { node } => show(node.as_deref()),
     }
+}
+
+fn clear_state(node: String, is_forced: bool) -> CommandResult {
+    if manager::status()?.reports.contains_key(&node) {
+        return delegate(crm_resource, ["--cleanup".to_owned(), "--node".to_owned(), node]);
+    }
+    if !is_forced && std::io::stdin().is_terminal() {
+        eprint!("If {node} still runs, this can corrupt data. Is it powered off (y/n)? ");
+        let mut answer = String::new();
+        std::io::stdin().read_line(&mut answer)?;
+        if !cluster_cib::is_yes(answer.trim()) {
+            return Err("nothing has changed".into());
+        }
+    }
+    delegate(stonith_admin, ["--confirm".to_owned(), node])
 }
 
 fn or_local(names: &[String]) -> Vec<String> {

@@ -3,7 +3,7 @@
 use cluster_cib::{ACCEPTS_DATA_LOSS, EditError, Element, crm};
 use tempfile::NamedTempFile;
 
-use super::arguments::{Level, Maintenance, Options};
+use super::arguments::{Level, Maintenance, Options, STATUS_VIEWS};
 use super::edit::Edit;
 use super::{agents, configure, node, resource, spelling};
 use crate::{CommandResult, display, manager};
@@ -30,14 +30,23 @@ impl Shell {
             self.commit()?;
         }
         match level {
-            Level::Status => Ok(display::print_status()?),
+            Level::Status { views } if views.is_empty() => Ok(display::print_status()?),
+            Level::Status { views } => {
+                let chosen = STATUS_VIEWS.iter().filter(|(word, _)| views.iter().any(|view| view == word));
+                super::delegate(
+                    crate::crm_mon,
+                    chosen.map(|(_, option)| *option).chain(["-1r"]).map(str::to_owned),
+                )
+            }
             Level::Configure { command } => {
                 command.iter().try_for_each(|command| configure::run(self, command))
             }
             Level::Resource { command } => {
                 command.iter().try_for_each(|command| resource::run(command, self.options.force))
             }
-            Level::Node { command } => command.iter().try_for_each(node::run),
+            Level::Node { command } => {
+                command.iter().try_for_each(|command| node::run(command, self.options.force))
+            }
             Level::Ra { command } => command.iter().try_for_each(agents::run),
             Level::Maintenance { command } => {
                 command.iter().try_for_each(|command| self.set_maintenance(command))

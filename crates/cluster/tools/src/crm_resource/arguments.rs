@@ -10,6 +10,9 @@ use crate::tool::{self, OutputOptions};
 #[derive(Debug, Parser)]
 #[command(name = "crm_resource", no_binary_name = true)]
 pub struct CommandLine {
+    /// Work on the CIB in this file instead of the cluster
+    #[arg(short = 'x', long, value_name = "FILE")]
+    pub xml_file: Option<std::path::PathBuf>,
     #[command(flatten)]
     pub command: Command,
     /// The resource
