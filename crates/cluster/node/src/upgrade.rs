@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use cluster_api::membership::{Reply, Request, Status};
-use cluster_controller::ExecutorSnapshot;
+use cluster_controller::{ExecutorSnapshot, LockTable};
 use cluster_engine::dlm::Manager;
 use os::atomic_file::{self, Durability};
 use rustix::process::{Pid, WaitOptions, waitpid};
@@ -46,6 +46,7 @@ pub struct Record<M> {
     pid: u32,
     node: NodeSnapshot,
     resources: ExecutorSnapshot,
+    shutdown_locks: LockTable,
     locks: LockSnapshot<M>,
 }
 
@@ -152,14 +153,16 @@ fn check(reads_format: u32, node: &Node) -> Result<(), UpgradeError> {
 
 fn attempt(node: &Node, resources: &ResourceService, dlm: &DlmService) -> Result<Infallible, UpgradeError> {
     // The lock manager's clients wait only for an attempt that is likely to succeed.
-    resources.freeze(drop)?;
+    resources.freeze(|_, _| ())?;
     node.freeze(drop)?;
     dlm.check_succession()?;
     // The locks are taken in the order in which the services call each other.
     let failure = dlm.park(|| {
-        resources.freeze(|resources| {
+        resources.freeze(|resources, shutdown_locks| {
             dlm.freeze(|locks| {
-                node.freeze(|node| execute(&Record { pid: std::process::id(), node, resources, locks }))
+                node.freeze(|node| {
+                    execute(&Record { pid: std::process::id(), node, resources, shutdown_locks, locks })
+                })
             })
         })
     });
@@ -218,7 +221,7 @@ impl Record<Manager> {
     ) -> Result<(), ResumeError> {
         reap_children();
         node.resume(self.node).map_err(io::Error::other)?;
-        resources.resume(self.resources);
+        resources.resume(self.resources, self.shutdown_locks);
         // SAFETY: the record is this process's, and is used once.
         unsafe { dlm.resume(self.locks) }?;
         tracing::info!("the cluster daemon was upgraded");

@@ -114,6 +114,8 @@ fn a_resource_waits_for_the_node_that_was_shut_down_with_it() {
     lab.wait_until(TIMEOUT, "a", "test -e /run/db && ! crm status | grep LOCKED");
 
     lock("a", "b");
+    lab.wait_until(TIMEOUT, "b", "lockstep cluster upgrade");
+    lab.wait_until(TIMEOUT, "b", "crm -w status | grep LOCKED");
     lab.inside("b", "crm resource cleanup; crm -w status; ! test -e /run/db");
     lab.inside("b", r#"set -e; advice=$(crm status | grep -o 'crm_resource --refresh[^`]*'); $advice"#);
     lab.wait_until(TIMEOUT, "b", RUNS);
