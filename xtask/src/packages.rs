@@ -80,6 +80,13 @@ pub const NEEDS: &[Need] = &[
         includes: &["lab"],
         crates: &[],
     },
+    // The suite unpacks the package sbd itself. Installed, it would enable a service that resets this machine.
+    Need {
+        what: "interop-sbd",
+        packages: &["libaio1", "debian-archive-keyring", "kmod"],
+        includes: &["interop-cluster"],
+        crates: &[],
+    },
     Need {
         what: "interop-locks",
         packages: &["user-mode-linux", "kmod", "iproute2", "util-linux"],

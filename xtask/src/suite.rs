@@ -35,6 +35,7 @@ pub const INTEROP: &[(&str, &str)] = &[
     ("locks", "interop-locks"),
     ("cluster", "interop-cluster"),
     ("scheduler", "interop-cluster"),
+    ("sbd", "interop-sbd"),
     ("drbd", "interop-drbd"),
     ("ublk", "interop-ublk"),
 ];

@@ -10,6 +10,7 @@ pub const UNITS: &[(&str, &str)] = &[
     ("glusterd.service", include_str!("../units/glusterd.service")),
     ("corosync.service", include_str!("../units/corosync.service")),
     ("dlm.service", include_str!("../units/dlm.service")),
+    ("sbd.service", include_str!("../units/sbd.service")),
     ("drbd.service", include_str!("../units/drbd.service")),
     ("lockstep-bricks.service", include_str!("../units/lockstep-bricks.service")),
     ("lockstep-mounts.service", include_str!("../units/lockstep-mounts.service")),

@@ -20,6 +20,7 @@ mod gluster_tls;
 mod locks;
 mod nbd;
 pub mod release;
+mod sbd;
 mod scheduler;
 mod ublk;
 
@@ -127,6 +128,11 @@ pub const SUITES: &[Suite] = &[
         name: "scheduler",
         against: "Pacemaker's crm_simulate: the same decisions on generated CIBs (`--seeds N --from SEED`)",
         run: scheduler::run,
+    },
+    Suite {
+        name: "sbd",
+        against: "Debian's sbd and fence_sbd on loop devices, and softdog in QEMU",
+        run: sbd::run,
     },
     Suite { name: "drbd", against: "the kernel's DRBD in User Mode Linux, as peer", run: drbd::run },
     Suite {

@@ -8,12 +8,15 @@
 
 pub mod cluster;
 mod leftovers;
+mod shared_disk;
 pub mod tutorial;
 
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
+
+pub use shared_disk::SharedDisk;
 
 /// The exit status and output of a finished command.
 #[derive(Debug)]

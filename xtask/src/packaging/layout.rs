@@ -17,7 +17,7 @@ const PRODUCTS: &[(&str, &[&str])] = &[
     ("gfs2", &["gfs2"]),
     ("gluster", &["gluster", "glfs"]),
     ("dlm", &["dlm"]),
-    ("cluster", &["corosync", "cman", "crm", "cib", "fence", "attrd", "stonith"]),
+    ("cluster", &["corosync", "cman", "crm", "cib", "fence", "attrd", "stonith", "sbd"]),
     ("lab", &["nova"]),
 ];
 

@@ -92,6 +92,7 @@ const LAYERS: &[(Layer, &[&str])] = &[
         &[
             "bundle",
             "cluster-node",
+            "cluster-sbd",
             "cluster-tools",
             "drbd-node",
             "drbd-tools",
@@ -134,6 +135,7 @@ const LAYERS: &[(Layer, &[&str])] = &[
 /// dependency in the same layer.
 const WITHIN_LAYER: &[(&str, &str)] = &[
     ("cluster-agents", "cluster-cib"),
+    ("cluster-node", "cluster-sbd"),
     ("cluster-controller", "cluster-scheduler"),
     ("fuse", "block"),
     ("gluster-conf", "gluster-format"),
@@ -142,6 +144,7 @@ const WITHIN_LAYER: &[(&str, &str)] = &[
     ("gluster-rpc", "tls"),
     ("gluster-tools", "lint"),
     ("installation", "lint"),
+    ("lint", "cluster-sbd"),
     ("metrics", "status"),
     ("nbd", "block"),
     ("observe", "control"),

@@ -34,13 +34,16 @@ pub enum Implementation {
     /// A systemd unit, which need not exist.
     Unit,
     Fence(PathBuf),
-    /// `stonith:null`, a placeholder that fences no node.
+    /// `stonith:null`, which fences no node, or `fence_watchdog`, which only says where the watchdog counts.
     NoFence,
 }
 
 impl Implementation {
     /// `None` if the agent is not installed, or its name is not a plain file name.
     pub fn of(agent: &Agent) -> Option<Self> {
+        if agent.class == "stonith" && agent.name == "external/sbd" {
+            return Some(Self::Fence(crate::tools::path("fence_external_sbd")));
+        }
         let name: &str = file_name(&agent.name)?;
         let unit: Option<Self> = systemd::is_unit_name(name).then_some(Self::Unit);
         match agent.class.as_str() {
@@ -52,7 +55,7 @@ impl Implementation {
             },
             "lsb" | "service" => file(Path::new(INIT_SCRIPTS), name).map(Self::InitScript).or(unit),
             "systemd" => unit,
-            "stonith" if name == "null" => Some(Self::NoFence),
+            "stonith" if ["null", "fence_watchdog"].contains(&name) => Some(Self::NoFence),
             "stonith" if name.starts_with("fence_") => {
                 fence_directories().iter().find_map(|directory| file(directory, name)).map(Self::Fence)
             }

@@ -18,6 +18,8 @@ const TOOLS: &[&str] = &[
     "crm_standby",
     "crm_verify",
     "crmadmin",
+    "fence_external_sbd",
+    "sbd",
     "stonith_admin",
 ];
 
@@ -26,6 +28,11 @@ const AGENT_STATE: &str = "/run/resource-agents";
 
 fn directory() -> PathBuf {
     control::run_directory().join("sbin")
+}
+
+/// The link to one of the tools, which exists once the cluster daemon has started.
+pub fn path(name: &str) -> PathBuf {
+    directory().join(name)
 }
 
 /// Links the tools to this program, and creates the directories that agents rely on.

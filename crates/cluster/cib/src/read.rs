@@ -51,8 +51,9 @@ pub const ACCEPTS_DATA_LOSS: &str = "accepts-data-loss";
 pub fn read(cib: &Element, now: &Zoned) -> Reading {
     let mut reading: Reading = read_without_holds(cib, now);
     reach::hold(&reading.findings, &mut reading.configuration);
-    // Lockstep does not use Pacemaker's watchdog.
-    reading.configuration.options.has_external_fencing = false;
+    // Only Pacemaker keeps `have-watchdog` up to date.
+    reading.configuration.options.has_external_fencing =
+        reading.configuration.options.watchdog_timeout.is_some();
     reading.configuration.options.keeps_instances = true;
     reading
 }

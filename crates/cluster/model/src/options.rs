@@ -33,6 +33,8 @@ pub struct ClusterOptions {
     pub fence_action: &'static str,
     /// `stonith-timeout`.
     pub fence_timeout: Duration,
+    /// `stonith-watchdog-timeout`, unless it is zero. A negative one, which leaves the time to SBD, is zero here.
+    pub watchdog_timeout: Option<Duration>,
     /// `startup-fencing`.
     pub fences_unseen_nodes: bool,
     /// `concurrent-fencing`.
@@ -109,6 +111,7 @@ impl Default for ClusterOptions {
             keeps_instances: false,
             fence_action: "reboot",
             fence_timeout: Duration::from_secs(60),
+            watchdog_timeout: None,
             fences_unseen_nodes: true,
             fences_concurrently: false,
             priority_fencing_delay: Duration::ZERO,

@@ -166,6 +166,7 @@ pub fn run_node(has_corosync: bool, has_dlm_controld: bool) -> Result<(), Daemon
         scope.spawn(|| resources.report_lockspaces(shutdown));
         scope.spawn(|| coordinator.run(shutdown));
         scope.spawn(|| drbd_lease::renew(node, shutdown));
+        scope.spawn(|| node.report_to_sbd(|| resources.is_stopping(), shutdown));
         watchdog.map(|device| scope.spawn(|| watchdog::feed(device, || !resources.is_halting(), shutdown)));
         scope.spawn(move || {
             let mut received = signals.forever();

@@ -29,6 +29,7 @@ pub enum Kind {
     /// The lock manager that runs beside Corosync.
     LockManager,
     Cluster,
+    Sbd,
     Witness,
     /// A monitoring service, identified by its `lockstep` subcommand: `metrics`, `web`, `hooks` or
     /// `mount-health`. No other daemon depends on it.
@@ -63,6 +64,7 @@ impl Kind {
             ["gluster-rebalance", ..] => Self::Rebalance,
             ["cluster", rest @ ..] if rest.contains(&"daemon") => Self::Cluster,
             ["dlm_controld", ..] => Self::LockManager,
+            ["sbd", rest @ ..] if rest.contains(&"watch") => Self::Sbd,
             ["witness", ..] => Self::Witness,
             [name @ ("metrics" | "web" | "hooks" | "mount-health"), ..] => Self::Monitor((*name).to_owned()),
             _ => return None,
@@ -93,6 +95,7 @@ impl fmt::Display for Kind {
             Self::Rebalance => f.write_str("rebalance"),
             Self::LockManager => f.write_str("dlm_controld"),
             Self::Cluster => f.write_str("cluster daemon"),
+            Self::Sbd => f.write_str("sbd"),
             Self::Witness => f.write_str("witness"),
             Self::Monitor(command) => write!(f, "lockstep {command}"),
         }

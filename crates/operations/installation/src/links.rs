@@ -279,7 +279,9 @@ fn check(added: &BTreeSet<PathBuf>, removed: &BTreeSet<PathBuf>) -> anyhow::Resu
         ensure!(path.symlink_metadata().is_err(), "{} exists: move it away first", path.display());
     }
     // Stopping Debian's glusterd.service kills the bricks, and stopping ours does not: a takeover swaps the unit first.
-    let claimed = added.iter().filter_map(|path| as_unit(path)).filter(|unit| *unit != "glusterd.service");
+    // Both versions of sbd.service stop alike, and an upgrade adds ours while the original may be running.
+    let is_swappable = |unit: &&str| ["glusterd.service", "sbd.service"].contains(unit);
+    let claimed = added.iter().filter_map(|path| as_unit(path)).filter(|unit| !is_swappable(unit));
     for unit in claimed.chain(removed.iter().filter_map(|path| as_unit(path))).filter(|_| has_systemd()) {
         let state = systemctl(&["show", "--value", "--property=ActiveState", unit])?;
         ensure!(

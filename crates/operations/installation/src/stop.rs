@@ -171,7 +171,9 @@ fn stop_daemons() -> anyhow::Result<()> {
     }
     wait_for_unmounted_daemons(&daemons)?;
     if has_systemd() {
-        let services: Vec<String> = daemons.iter().filter_map(Daemon::service).collect();
+        // sbd.service refuses to be stopped, but is part of corosync.service.
+        let stoppable = daemons.iter().filter(|daemon| daemon.kind != Kind::Sbd);
+        let services: Vec<String> = stoppable.filter_map(Daemon::service).collect();
         let mut words = vec!["stop", "lockstep-*.service"];
         words.extend(services.iter().map(String::as_str));
         systemctl(&words)?;

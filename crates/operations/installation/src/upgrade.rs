@@ -126,6 +126,7 @@ fn upgrade(daemon: &Daemon, with_bricks: bool) -> anyhow::Result<()> {
         Kind::LockManager => bail!("a restart gives up this node's locks"),
         // It keeps its process id, and works on any kernel.
         Kind::Cluster => return run_own(&["cluster", "upgrade"]),
+        Kind::Sbd => bail!("it exits only after the cluster daemon"),
         Kind::Witness => bail!("a node that depends on its vote would lose quorum"),
     }
     daemon.wait_for_exit()?;
@@ -164,6 +165,7 @@ fn manual_action(kind: &Kind, with_bricks: bool) -> &'static str {
         Kind::Drbd => "run `lockstep upgrade` when that has changed, or reboot, one node at a time",
         Kind::LockManager => "run `pcs node standby --wait` and `pcs node unstandby`, one node at a time",
         Kind::Cluster => "run `lockstep upgrade` when that has changed, or reboot, one node at a time",
+        Kind::Sbd => "nothing: it restarts with corosync.service",
         Kind::Gfs2(_) | Kind::GlusterMount(_) => "unmount it and mount it again when convenient",
         Kind::Brick(_) if with_bricks => {
             "try again later, or accept client errors: `gluster adopt BRICK force`"

@@ -13,6 +13,7 @@ mod membership;
 mod mounts;
 pub mod programs;
 mod resources;
+pub mod sbd;
 mod sshd;
 pub mod survival;
 

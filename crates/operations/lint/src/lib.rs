@@ -89,10 +89,13 @@ fn examine_root(root: &Root, is_local: bool, takeover_on: Option<&Host>, report:
     runbook::check_history(root, report);
     let copy = (!is_local).then_some(root);
     report.about(Product::Cluster, |report| {
-        if let Some((settings, host)) = checks::daemon::check(&system, root, report).zip(takeover_on) {
-            let lacks = |file: &Path| host.lacks(file) && copy.is_none_or(|root| !root.exists(file));
+        let lacks = |file: &Path| {
+            takeover_on.is_some_and(|host| host.lacks(file)) && copy.is_none_or(|root| !root.exists(file))
+        };
+        if let Some(settings) = checks::daemon::check(&system, root, report) {
             takeover::check_cluster_files(&system, &settings, lacks, report);
         }
+        checks::sbd::check(&system, root, lacks, report);
     });
     // Without a takeover, a copy of another server's files says nothing about this host's programs.
     let local = Host::local();

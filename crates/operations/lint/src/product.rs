@@ -43,10 +43,11 @@ impl Product {
     /// Returns the software to which the configuration file at `path`
     /// belongs.
     pub(crate) fn of_path(path: &str) -> Option<Self> {
-        let owners: [(&[&str], Self); 4] = [
+        let owners: [(&[&str], Self); 5] = [
             (&["/etc/drbd"], Self::Drbd),
             (&["/etc/gluster", "/var/lib/gluster"], Self::Gluster),
             (&["/etc/corosync", "/etc/cluster", "/var/lib/pacemaker", "/var/lib/heartbeat"], Self::Cluster),
+            (&["/etc/default/sbd", "/etc/sysconfig/sbd"], Self::Cluster),
             (&["/etc/dlm", "/etc/default/dlm", "/etc/sysconfig/dlm"], Self::Dlm),
         ];
         let owner =

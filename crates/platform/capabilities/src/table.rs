@@ -11,6 +11,8 @@ pub enum Daemon {
     Cluster,
     /// The lock manager as a service of its own, beside Corosync.
     DlmControld,
+    /// `sbd watch`, which resets the node.
+    Sbd,
     /// The witness daemon, which runs outside a cluster and casts the tie-breaking quorum vote.
     Witness,
     /// The supervisor and worker of a GFS2 mount.
@@ -60,6 +62,12 @@ impl Daemon {
                 (Set::KILL, "ending fence agents that changed their user"),
                 (Set::IPC_LOCK, "mlockall"),
                 LOW_PORTS,
+            ],
+            Self::Sbd => &[
+                FILES,
+                (Set::SYS_BOOT, "resetting the node"),
+                (Set::IPC_LOCK, "mlockall"),
+                (Set::SYS_NICE, "real-time priority"),
             ],
             Self::Witness => &[LOW_PORTS],
             Self::Gfs2Mount => &[
@@ -121,6 +129,7 @@ impl Daemon {
             Self::Drbd => "lockstep drbd daemon",
             Self::Cluster => "lockstep cluster daemon",
             Self::DlmControld => "dlm_controld",
+            Self::Sbd => "sbd watch",
             Self::Witness => "lockstep witness",
             Self::Gfs2Mount => "mount.gfs2",
             Self::Glusterd => "glusterd",
@@ -143,6 +152,7 @@ mod tests {
             Drbd,
             Cluster,
             DlmControld,
+            Sbd,
             Witness,
             Gfs2Mount,
             Glusterd,

@@ -129,6 +129,13 @@ codes! {
         "A node could not be fenced. Recovery may be waiting for that."
         "Repair the fence device, or turn {item} off yourself and run `lockstep cluster confirm-off \
          {item}`.";
+    CLUSTER_WATCHDOG_UNUSABLE: Warning "cluster-watchdog-unusable"
+        "`stonith-watchdog-timeout` is set, but a node's watchdog does not fence it as configured."
+        "Run `lockstep lint` and `systemctl status sbd` on {item}. If it is lost, turn it off yourself and run \
+         `lockstep cluster confirm-off {item}`.";
+    CLUSTER_SBD_DEGRADED: Warning "cluster-sbd-degraded"
+        "An SBD device cannot be read, or this node may keep running when the others fence it through SBD."
+        "Check the devices with `sbd -d DEVICE list`, and the settings with `lockstep lint`.";
     CLUSTER_NODE_REJECTED: Critical "cluster-node-rejected"
         "A node is running with another key, or with settings that do not fit the members', so it cannot be a member."
         "Give all nodes the same /etc/corosync/authkey and corosync.conf. Then run `corosync-cfgtool -R` on a member, \

@@ -1,11 +1,10 @@
 //! Cluster membership on lab servers: the daemon, the witness, and the output of Corosync's tools.
 
 use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 
 use testing_lab::cluster::{self, TOKEN_MS, Witness};
-use testing_lab::{TestLab, can_run};
+use testing_lab::{SharedDisk, TestLab, can_run};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -155,40 +154,13 @@ fn the_node_that_fences_its_peer_regains_quorum() {
     lab.wait_until(TIMEOUT, "a", MAY_WRITE);
 }
 
-/// A loop device on the host, which several servers can open.
-struct SharedDisk(String);
-
-impl SharedDisk {
-    fn new(file: &Path) -> Self {
-        let output =
-            Command::new("losetup").args(["--find", "--show"]).arg(file).output().expect("losetup runs");
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-        Self(String::from_utf8_lossy(&output.stdout).trim().to_owned())
-    }
-
-    fn number(&self) -> &str {
-        self.0.trim_start_matches("/dev/loop")
-    }
-}
-
-impl Drop for SharedDisk {
-    fn drop(&mut self) {
-        let _ = Command::new("losetup").args(["--detach", &self.0]).status();
-    }
-}
-
 #[test]
 fn a_shared_disk_decides_between_two() {
     if !can_run("a_shared_disk_decides_between_two") {
         return;
     }
-    let file = tempfile::NamedTempFile::new().expect("there is room for a sector");
-    file.as_file().set_len(1 << 20).expect("there is room for a sector");
-    let disk = SharedDisk::new(file.path());
     let lab = TestLab::pair("cluster-disk");
-    for (server, _) in NODES {
-        lab.inside(server, &format!("mknod /dev/witness b 7 {}", disk.number()));
-    }
+    let _disk = SharedDisk::attach(&lab, &["a", "b"], "/dev/witness");
     cluster::configure_with_disk(&lab, &NODES, "/dev/witness");
     let output = lab.expect_status("a", "lockstep cluster daemon", 1);
     assert!(output.contains("format it with `lockstep cluster make-witness /dev/witness`"), "{output}");

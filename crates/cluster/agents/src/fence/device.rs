@@ -269,6 +269,12 @@ impl Device {
         options.retain(|name, _| !name.starts_with("pcmk_") && !GENERAL_PARAMETERS.contains(&name.as_str()));
         options.retain(|name, value| value != "dynamic" || !["plug", "port"].contains(&name.as_str()));
         options.insert("action".to_owned(), self.action_name(action).to_owned());
+        // That agent does not search `PATH`.
+        if self.program.ends_with("fence_sbd") && !Path::new("/usr/sbin/sbd").exists() {
+            options
+                .entry("sbd_path".to_owned())
+                .or_insert_with(|| crate::tools::path("sbd").display().to_string());
+        }
         if let Some(((node, metadata), name)) = target.zip(self.host_argument()) {
             let knows_only_plug: bool =
                 metadata.parameter("port").is_none() && metadata.parameter("plug").is_some();

@@ -56,6 +56,7 @@ pub fn properties<'a>(reader: &mut Reader<'a>, section: &'a Element) -> (Cluster
     if options.fence_timeout.is_zero() {
         options.fence_timeout = FENCE_TIMEOUT;
     }
+    options.watchdog_timeout = super::fencing::watchdog_timeout(reader, &pairs);
     let [old, new] = ["stonith-action", "fencing-action"].map(|name| pairs.word(reader, name));
     if matches!(new.or(old), Some("off" | "poweroff")) {
         options.fence_action = "off";

@@ -1,6 +1,7 @@
 //! The parameters of fence devices, and the fencing topology.
 
 use std::collections::HashSet;
+use std::time::Duration;
 
 use cluster_model::{Configuration, FenceLevel, FenceTarget, host_map};
 use support::Risk;
@@ -48,6 +49,21 @@ pub fn check_device<'a>(reader: &mut Reader<'a>, element: &'a Element, pairs: &P
     });
 }
 
+/// `stonith-watchdog-timeout`, as [`cluster_model::ClusterOptions`] holds it.
+pub fn watchdog_timeout<'a>(reader: &mut Reader<'a>, pairs: &Pairs<'a>) -> Option<Duration> {
+    let parse = |text: &str| {
+        let magnitude = text.trim().strip_prefix('-');
+        let timeout = value::duration(magnitude.unwrap_or(text))?;
+        Some((!timeout.is_zero()).then_some(if magnitude.is_some() { Duration::ZERO } else { timeout }))
+    };
+    let [old, new] = ["stonith-watchdog-timeout", "fencing-watchdog-timeout"].map(|name| {
+        pairs.value(reader, name, |reader, timeout| {
+            reader.parse(timeout, Risk::Degraded, "a duration or -1", parse)
+        })
+    });
+    new.or(old).flatten()
+}
+
 fn check_targets<'a>(reader: &mut Reader<'a>, element: &'a Element, pairs: &Pairs<'a>) {
     pairs.value(reader, "pcmk_host_map", |reader, map| {
         reader.parse(map, Risk::Unsafe, "a list such as a:1;b:2,3", host_map::parse)
@@ -74,7 +90,11 @@ pub fn topology<'a>(
 ) -> Vec<FenceLevel> {
     let Some(topology) = reader.child(section, "fencing-topology") else { return Vec::new() };
     let devices = configuration.primitives().filter(|primitive| primitive.is_fence_device());
-    let known: HashSet<&str> = devices.map(|device| device.id.as_str()).collect();
+    let mut known: HashSet<&str> = devices.map(|device| device.id.as_str()).collect();
+    // The watchdog is a device even without a resource.
+    if configuration.primitives().all(|primitive| primitive.agent.name != "fence_watchdog") {
+        known.extend(configuration.options.watchdog_timeout.map(|_| "watchdog"));
+    }
     let levels: Vec<&Element> = reader.children(topology, "fencing-level");
     levels.into_iter().filter_map(|element| level(reader, element, &known)).collect()
 }

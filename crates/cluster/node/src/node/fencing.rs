@@ -1,7 +1,8 @@
 //! Fencing: of lost nodes, and of members on request.
 //!
 //! *Invariant:* a node counts as fenced only after all devices of one method have succeeded, in an attempt that began
-//! when the fenced incarnation already existed, or after the administrator has confirmed it.
+//! when the fenced incarnation already existed, or after the administrator has confirmed it. Its own watchdog is one
+//! of those devices.
 
 mod attempt;
 mod devices;
@@ -11,6 +12,8 @@ mod operation;
 mod peers;
 mod requests;
 mod runner;
+mod sbd;
+mod watchdog;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -30,6 +33,7 @@ use crate::membership::MembershipBackend;
 use history::History;
 pub(super) use peers::{PeerReply, PeerRequest};
 use runner::Runner;
+use watchdog::Promises;
 
 pub use devices::Devices;
 pub use peers::FencerMessage;
@@ -61,6 +65,7 @@ pub(super) struct Fencer {
     /// The fence devices from the CIB, as opposed to those in cluster.conf.
     devices: Mutex<Arc<Devices>>,
     runner: Arc<Runner>,
+    promises: Promises,
 }
 
 /// The parts of fencing that the node's lock protects.
@@ -75,11 +80,13 @@ pub(super) struct FencingState {
     dying: BTreeMap<Member, units::Instant>,
     /// By node name, the total priority of the resources that it last ran.
     priorities: BTreeMap<String, i64>,
+    /// The latest answer of `sbd watch`, if it is running.
+    sbd: Option<cluster_sbd::protocol::Status>,
 }
 
 impl Fencer {
     pub(super) fn new(channels: Arc<Channels>) -> Self {
-        Self { channels, devices: Mutex::default(), runner: Arc::default() }
+        Self { channels, devices: Mutex::default(), runner: Arc::default(), promises: Promises::default() }
     }
 }
 
@@ -218,9 +225,10 @@ impl Node {
         !self.methods(name).is_empty()
     }
 
-    /// Whether cluster.conf or the CIB has a fence device for the named node.
+    /// Whether cluster.conf or the CIB has a fence device for the named node. Its watchdog must be known to be armed.
     pub fn can_fence(&self, name: &str) -> bool {
-        self.has_methods(name) || self.devices().can_fence(name)
+        let is_armed = self.names().any(|(id, own)| own == name && self.fencer.promises.has_node(id));
+        self.has_methods(name) || self.devices().can_fence_if(name, is_armed)
     }
 
     /// Whether shared storage must wait, because a node that no member has seen can be fenced. Its write lease has

@@ -57,6 +57,7 @@ impl Node {
             subject.raise_for(&condition::CLUSTER_STATE_UNSAVED, "membership", why);
         }
         self.check_peers(&mut subject, state);
+        self.check_sbd(&mut subject, state);
         status.nodes.iter().for_each(|node| check_node(&mut subject, node, state));
         if status.witness_votes.is_some()
             && !status.has_witness

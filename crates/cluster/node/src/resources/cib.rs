@@ -20,7 +20,7 @@ impl Cib {
     pub fn new(element: Element, node: &Node) -> Self {
         let Reading { mut configuration, warnings, findings, .. } =
             cluster_cib::read(&element, &Zoned::now());
-        configuration.options.has_external_fencing = node.names().any(|(_, name)| node.has_methods(&name));
+        configuration.options.has_external_fencing |= node.names().any(|(_, name)| node.has_methods(&name));
         Self {
             text: element.to_string(),
             element,

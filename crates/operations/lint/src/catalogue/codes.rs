@@ -158,6 +158,10 @@ codes! {
         "Recovery waits until the lost node is known to be off. Watchdog fencing needs no device, nor do resources \
          that obey Lockstep's write lease in a cluster with a third vote."
         "add a stonith resource that covers every node";
+    FencingSbd "fencing-sbd" Error "SBD would not fence a node"
+        "/etc/default/sbd or /etc/sysconfig/sbd does not fit the CIB or the cluster's votes, or sbd.service is disabled. A \
+         lost node then keeps running, or its peer is reset with it."
+        "enable sbd.service with a watchdog, and give it either shared disks or three votes";
     CrmUnknownNode "crm-unknown-node" Warning "Pacemaker has a node that the cluster lacks"
         "The node was renamed or removed in corosync.conf or cluster.conf only."
         "use the same name in both, or delete the node";

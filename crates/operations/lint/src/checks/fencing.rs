@@ -32,7 +32,7 @@ pub fn check(system: &System, report: &mut Report) {
 /// Reports faults in node fencing. If the cluster certainly has no working fencing, returns the reason.
 fn node_fencing(system: &System, report: &mut Report) -> Option<String> {
     let Some(cib) = &system.cib else { return cman_fencing(system, report) };
-    let devices = cib.primitives.iter().filter(|primitive| primitive.class == "stonith");
+    let devices = cib.primitives.iter().filter(|own| own.class == "stonith" && own.agent != "fence_watchdog");
     let (fake, real): (Vec<_>, Vec<_>) = devices.partition(|device| TEST_AGENTS.contains(&&*device.agent));
     for device in &fake {
         let reason = format!(
@@ -60,7 +60,7 @@ fn node_fencing(system: &System, report: &mut Report) -> Option<String> {
     if let Some(device) = fake.first() {
         return Some(format!("stonith:{} fences nothing", device.agent));
     }
-    let has_watchdog = cib.property("stonith-watchdog-timeout").is_some_and(|timeout| timeout.text != "0");
+    let has_watchdog = super::sbd::watchdog_timeout(system).is_some();
     if has_substitute || has_watchdog || cib.is_partial || system.is_excerpt {
         return None;
     }

@@ -95,8 +95,9 @@ fn a_primitive_is_checked_with_its_template() {
 #[test]
 fn what_lockstep_lacks_is_a_note() {
     let root = Scratch::of("three-nodes");
-    root.expect(Code::Unsupported, "stonith:external/sbd");
-    root.replace("crm.conf", "external/sbd", "fence_sbd");
+    root.replace("crm.conf", "external/sbd", "external/ipmi");
+    root.expect(Code::Unsupported, "stonith:external/ipmi");
+    root.replace("crm.conf", "external/ipmi", "external/sbd");
     root.expect(Code::Unsupported, "quorum majority");
     let root = Scratch::of("pair");
     root.replace("crm.conf", "-inf: not_defined pingd", "$role=Mastr -inf: not_defined pingd");

@@ -366,3 +366,44 @@ fn the_advice_for_lvmlockd_names_the_resources_to_remove() {
     let advice = root.expect(Code::Unsupported, "primitive").mend;
     assert!(advice.contains("remove the lvmlockd") && advice.contains("LVM-activate"), "{advice}");
 }
+
+#[test]
+fn sbd_must_fit_the_cluster_and_the_host() {
+    const WATCHDOG: &str = "property stonith-watchdog-timeout=10";
+    const PILL: &str = "primitive pill stonith:external/sbd";
+    let findings = |votes: &str, statement: &str, settings: &str, is_enabled: bool| {
+        let (mut root, mut host) = site();
+        root.replace("corosync.conf", "two_node: 1", votes);
+        root.write("etc/crm.conf", format!("{RESOURCES}{statement}\n"));
+        root.write("etc/sysconfig/sbd", settings);
+        if is_enabled {
+            root.write("etc/systemd/system/corosync.service.requires/sbd.service", "");
+        }
+        ["dev/watchdog", "dev/sdb"].into_iter().for_each(|device| host.write(device, ""));
+        let found = lint::check_takeover(&root.path(""), &Host::at(&host.path(""))).findings.into_iter();
+        let relevant =
+            found.filter(|own| [Code::FencingSbd, Code::Unsupported, Code::HostUnfit].contains(&own.code));
+        Vec::from_iter(relevant.map(|finding| format!("{}: {}", finding.line, finding.reason)))
+    };
+    let (two, three) = ("two_node: 1", "device {\n votes: 1\n model: net\n net {\n host: 10.0.0.3\n }\n }");
+    for (votes, statement, settings, is_enabled, expected) in [
+        (three, WATCHDOG, "", true, ""),
+        (three, "property stonith-watchdog-timeout=-1", "SBD_WATCHDOG_TIMEOUT=30", true, ""),
+        (two, PILL, "SBD_DEVICE=/dev/sdb", true, ""),
+        (two, "property stonith-watchdog-timeout=0s", "SBD_OPTS=-Z", false, ""),
+        (three, WATCHDOG, "", false, "sbd.service is not enabled"),
+        (two, PILL, "SBD_DEVICE=/dev/sdb", false, "sbd.service is not enabled"),
+        (three, WATCHDOG, "SBD_WATCHDOG_TIMEOUT=30", true, "shorter than the watchdog's 30 s"),
+        (three, WATCHDOG, "SBD_WATCHDOG_DEV=/dev/null", true, "without a watchdog"),
+        (three, WATCHDOG, "SBD_WATCHDOG_DEV=/dev/watchdog1", true, "has no /dev/watchdog1"),
+        (three, WATCHDOG, "SBD_DEVICE=/dev/sdb", true, "without quorum is not reset"),
+        (three, WATCHDOG, "\nSBD_OPTS=-Z", true, "2: Lockstep's sbd would not start: SBD_OPTS: -Z"),
+        (three, PILL, "", true, "no node reads them"),
+        (two, WATCHDOG, "", true, "both nodes are reset"),
+    ] {
+        let found = findings(votes, statement, settings, is_enabled);
+        let is_expected =
+            found.len() == usize::from(!expected.is_empty()) && found.concat().contains(expected);
+        assert!(is_expected, "{statement}, {settings}: {found:?}");
+    }
+}

@@ -9,6 +9,7 @@ use cluster_format::Member;
 
 use super::operation::{Means, Members, Operation, Step, StepResult};
 use super::peers::{PeerReply, PeerRequest, PendingReply};
+use super::watchdog::WatchdogDevice;
 use super::{CLUSTER_CLIENT, Devices, FencingError};
 use crate::clock::now;
 use crate::node::Node;
@@ -21,6 +22,8 @@ const METHOD_TIMEOUT: Duration = Duration::from_secs(120);
 pub struct Attempts<'a> {
     node: &'a Node,
     order: &'a Order,
+    /// The incarnation that a success ends. It must have been the target's latest one before the first attempt.
+    victim: Member,
     /// Waits, and returns whether the order still stands.
     proceeds_after: &'a dyn Fn(Duration) -> bool,
     /// The history keeps the first attempt and the latest one.
@@ -29,15 +32,19 @@ pub struct Attempts<'a> {
 }
 
 impl<'a> Attempts<'a> {
-    pub fn new(node: &'a Node, order: &'a Order, proceeds_after: &'a dyn Fn(Duration) -> bool) -> Self {
+    pub fn new(
+        node: &'a Node,
+        order: &'a Order,
+        victim: Member,
+        proceeds_after: &'a dyn Fn(Duration) -> bool,
+    ) -> Self {
         let event_ids: [u64; 2] = [(); 2].map(|()| crate::node::new_incarnation());
-        Self { node, order, proceeds_after, event_ids, count: 0 }
+        Self { node, order, victim, proceeds_after, event_ids, count: 0 }
     }
 
-    /// Makes one attempt. Its success ends the incarnation `victim`, which must have been the target's latest
-    /// one before this call.
-    pub fn make(&mut self, devices: &Devices, victim: Member) -> Result<(), FencingError> {
-        let (node, order): (&Node, &Order) = (self.node, self.order);
+    /// Makes one attempt.
+    pub fn make(&mut self, devices: &Devices) -> Result<(), FencingError> {
+        let (node, order, victim) = (self.node, self.order, self.victim);
         let mut event: Event = Event {
             id: self.event_ids[self.count.min(1)],
             revision: 2 * self.count as u64,
@@ -108,6 +115,11 @@ impl Members for Attempts<'_> {
         }
     }
 
+    fn await_reset(&self, device: &WatchdogDevice) -> Result<String, FencingError> {
+        self.node.await_reset(device, self.victim, self.order.action, self.proceeds_after)?;
+        Ok(self.node.own_name().to_owned())
+    }
+
     fn proceeds_after(&self, delay: Duration) -> bool {
         (self.proceeds_after)(delay)
     }
@@ -124,11 +136,11 @@ impl Node {
         };
         sleep(Duration::from_millis(order.delay_ms.unwrap_or_default()));
         let (mut attempts, devices): (Attempts<'_>, Arc<Devices>) =
-            (Attempts::new(self, &order, &sleep), self.devices());
-        let mut result: Result<(), FencingError> = attempts.make(&devices, victim);
+            (Attempts::new(self, &order, victim, &sleep), self.devices());
+        let mut result: Result<(), FencingError> = attempts.make(&devices);
         for _ in 1..self.members().iter().filter(|member| member.node != victim.node).count() {
             if matches!(result, Err(FencingError::Failed { .. })) {
-                result = attempts.make(&devices, victim);
+                result = attempts.make(&devices);
             }
         }
         if result.is_ok() && order.action == Action::Off && order.client != CLUSTER_CLIENT {

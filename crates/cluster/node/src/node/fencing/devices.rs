@@ -9,12 +9,18 @@ use cluster_model::{
     ValueSource, evaluate,
 };
 
+use super::watchdog::WatchdogDevice;
+
+/// The agents that fence through SBD's devices.
+const SBD_AGENTS: [&str; 3] = ["fence_sbd", "external/sbd", "fence_external_sbd"];
+
 /// *Invariant:* disabled devices, and those with an unsupported or doubtful setting, are left out. A level that
 /// names one of them is never tried.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Devices {
     /// In the order of the CIB.
     entries: Vec<Entry>,
+    watchdog: Option<WatchdogDevice>,
     levels: Vec<FenceLevel>,
     /// The permanent attributes of the CIB's nodes, by name in lower case.
     nodes: BTreeMap<String, Attributes>,
@@ -26,6 +32,7 @@ pub struct Devices {
 struct Entry {
     id: String,
     provides_unfencing: bool,
+    uses_sbd: bool,
     /// The device as each node of the CIB that may use it sees it. The empty name stands for all other nodes.
     users: BTreeMap<String, Device>,
 }
@@ -36,7 +43,7 @@ impl Devices {
             let name: &str = &primitive.agent.name;
             // Another node may have the agent, or it may be installed later.
             let is_agent: bool = name.starts_with("fence_") && !name.contains('/');
-            is_agent.then(|| fence::program(&primitive.agent).unwrap_or_else(|| name.into()))
+            fence::program(&primitive.agent).or_else(|| is_agent.then(|| name.into()))
         })
     }
 
@@ -50,6 +57,7 @@ impl Devices {
             names.map(|name| (name.to_ascii_lowercase(), attributes(name))).collect();
         let is_usable = |primitive: &&Primitive| {
             primitive.is_fence_device()
+                && !WatchdogDevice::is_resource(primitive)
                 && !primitive.options.is_doubtful
                 && primitive.options.target_role != TargetRole::Stopped
         };
@@ -66,11 +74,13 @@ impl Devices {
                 provides_unfencing: settings
                     .iter()
                     .any(|set| set.get("provides").is_some_and(|is| is == "unfencing")),
+                uses_sbd: SBD_AGENTS.contains(&primitive.agent.name.as_str()),
                 users: users.collect(),
             })
         };
         Self {
             entries: configuration.primitives().filter(is_usable).filter_map(entry).collect(),
+            watchdog: WatchdogDevice::of(configuration),
             levels: configuration.fence_levels.clone(),
             is_enabled: configuration.options.is_fencing_enabled,
             nodes,
@@ -79,7 +89,25 @@ impl Devices {
 
     /// Whether fencing is enabled, and a device or a complete level is configured for a node.
     pub fn can_fence(&self, node: &str) -> bool {
-        self.is_enabled && !self.methods(node).is_empty()
+        self.can_fence_if(node, true)
+    }
+
+    /// Like [`can_fence`](Self::can_fence), but the node's watchdog counts only if it `is_armed`.
+    pub(super) fn can_fence_if(&self, node: &str, is_armed: bool) -> bool {
+        let unusable = self.watchdog_of(node).filter(|_| !is_armed).map(WatchdogDevice::id);
+        self.is_enabled && self.methods(node).iter().any(|ids| unusable.is_none_or(|id| !ids.contains(&id)))
+    }
+
+    /// The watchdog device, if it is configured for a node.
+    pub(super) fn watchdog_of(&self, node: &str) -> Option<&WatchdogDevice> {
+        self.watchdog.as_ref().filter(|watchdog| watchdog.covers(node))
+    }
+
+    /// The id of each device that fences a node through SBD's disks, and the name of the slot that it writes to.
+    pub(super) fn sbd_ports<'a>(&'a self, node: &'a str) -> impl Iterator<Item = (&'a str, &'a str)> {
+        let entries =
+            self.entries.iter().filter(|entry| entry.uses_sbd && self.capable(node).any(|id| id == entry.id));
+        entries.filter_map(|entry| Some((entry.id.as_str(), entry.users.values().next()?.port(node))))
     }
 
     /// Whether configured delays decide a fencing race.
@@ -116,7 +144,8 @@ impl Devices {
 
     /// The ways to fence a node, in the order in which they are tried. One has worked when all its devices have.
     pub(super) fn methods(&self, target: &str) -> Vec<Vec<&str>> {
-        let capable: Vec<&str> = self.capable(target).collect();
+        let watchdog = self.watchdog_of(target).map(WatchdogDevice::id);
+        let capable: Vec<&str> = self.capable(target).chain(watchdog).collect();
         let Some(topology) = self.topology(target) else {
             return capable.into_iter().map(|id| vec![id]).collect();
         };

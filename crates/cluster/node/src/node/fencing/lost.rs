@@ -97,7 +97,7 @@ impl Loss<'_> {
             }
             is_wanted() && node.state().is_entitled_to_fence(member.node)
         };
-        let mut attempts: Attempts<'_> = Attempts::new(node, &order, &proceeds_after);
+        let mut attempts: Attempts<'_> = Attempts::new(node, &order, member, &proceeds_after);
         let mut handicap: Duration = self.handicap();
         while !shutdown.load(Relaxed) && self.continues() {
             let view: ViewId = node.state().backend.view().id;
@@ -109,7 +109,7 @@ impl Loss<'_> {
                 std::thread::sleep(POLL_INTERVAL);
             } else if let Some(wait) = self.defers() {
                 self.pause(view, wait);
-            } else if let Err(why) = attempts.make(&node.devices(), member) {
+            } else if let Err(why) = attempts.make(&node.devices()) {
                 if why != FencingError::Cancelled {
                     tracing::error!(
                         node = self.name,

@@ -6,6 +6,7 @@ use cluster_agents::fence::{Device, FenceError};
 use cluster_api::fencing::Action;
 use serde::{Deserialize, Serialize};
 
+use super::watchdog::WatchdogDevice;
 use super::{Devices, FencingError};
 
 /// What one member is asked to run.
@@ -48,6 +49,8 @@ pub trait Members {
     /// The current members, in the order of preference.
     fn names(&self) -> Vec<String>;
     fn execute(&self, member: &str, step: &Step) -> StepResult;
+    /// Waits until the target's watchdog has reset it. Returns the member that vouches for that.
+    fn await_reset(&self, device: &WatchdogDevice) -> Result<String, FencingError>;
     /// Waits, and returns whether the operation is still wanted.
     fn proceeds_after(&self, delay: Duration) -> bool;
 }
@@ -98,14 +101,22 @@ impl Operation<'_> {
         // Rebooting redundant power feeds in turn would never cut the power.
         let is_split: bool = self.action == Action::Reboot && ids.len() > 1;
         let action: Action = if is_split { Action::Off } else { self.action };
+        let watchdog = self.devices.watchdog_of(self.target).filter(|own| ids.contains(&own.id()));
+        let ids: Vec<&str> =
+            ids.iter().copied().filter(|id| watchdog.is_none_or(|own| own.id() != *id)).collect();
         // A level is not begun unless it can be completed.
         let users: Option<Vec<&Device>> =
             ids.iter().map(|id| self.devices.get(id, self.users(id, action).first()?)).collect();
         let users: Vec<&Device> = users.ok_or(FencingError::NoDevice)?;
         self.wait(users.iter().map(|device| self.delay(device)).sum())?;
         let mut delegate: String = String::new();
-        for id in ids {
+        for id in &ids {
             delegate = self.run_step(Means::Device((*id).to_owned()), action)?;
+        }
+        match watchdog {
+            Some(device) if action != Action::On => delegate = self.members.await_reset(device)?,
+            Some(_) if ids.is_empty() => return Err(FencingError::NoDevice),
+            _ => {}
         }
         // Access to storage is given back only when the node has rejoined.
         let stays_off =

@@ -6,8 +6,9 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
+use std::time::Duration;
 
-use cluster_api::fencing::{Event, Order};
+use cluster_api::fencing::{Action, Event, Order};
 use cluster_format::{Member, NodeId};
 use serde::{Deserialize, Serialize};
 
@@ -23,6 +24,9 @@ pub struct FencerMessage {
     /// The sender's node id and incarnation. Only members of the receiver's view are answered.
     from: (NodeId, u64),
     request: PeerRequest,
+    /// How long after the end of its write lease the sender is certainly reset.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    resets_after: Option<Duration>,
 }
 
 #[derive(Clone, Debug, Deserialize, Serialize)]
@@ -40,6 +44,8 @@ pub enum PeerRequest {
     History,
     CleanUp(Option<String>),
     Reload(reload::Step),
+    /// Asks the receiver to reset itself. Only a member that has sent `resets_after` knows this.
+    Reset(Action),
 }
 
 #[derive(Debug, Deserialize, Serialize)]
@@ -49,6 +55,8 @@ pub enum PeerReply {
     Directed(Result<(), FencingError>),
     History(Vec<Event>),
     Reloaded(reload::StepResult),
+    /// The own `resets_after`, for a member that has announced its: it may have forgotten this one in an upgrade.
+    Promise(Option<Duration>),
     Done,
 }
 
@@ -94,7 +102,9 @@ impl Node {
     pub(in crate::node) fn send(&self, peer: Member, request: PeerRequest) -> PendingReply {
         let own: Member =
             self.members().into_iter().find(|member| member.node == self.id).unwrap_or_default();
-        let message: FencerMessage = FencerMessage { from: (own.node, own.incarnation), request };
+        let resets_after = self.fencer.promises.of(own);
+        let message: FencerMessage =
+            FencerMessage { from: (own.node, own.incarnation), request, resets_after };
         let (addresses, channels) = (self.links.addresses_of(peer.node), Arc::clone(&self.fencer.channels));
         let (answer, answered) = channel();
         std::thread::spawn(move || exchange(&addresses, &channels, message).map(|reply| answer.send(reply)));
@@ -121,11 +131,22 @@ impl Node {
     /// # Errors
     /// If the answer cannot be sent.
     pub fn serve_fencer(&self, message: FencerMessage, mut to: ChannelSender) -> io::Result<()> {
-        let FencerMessage { from: (node, incarnation), request } = message;
+        let FencerMessage { from: (node, incarnation), request, resets_after } = message;
         if !self.members().contains(&Member { node, incarnation }) {
             return Ok(());
         }
+        if let Some(timeout) = resets_after {
+            self.fencer.promises.insert(Member { node, incarnation }, timeout);
+        }
         to.send(&match request {
+            PeerRequest::Claim(lost) if lost == node && resets_after.is_some() => {
+                let own = self.state().backend.me();
+                PeerReply::Promise(self.fencer.promises.of(own))
+            }
+            PeerRequest::Reset(action) => {
+                self.reset_self(action);
+                PeerReply::Done
+            }
             PeerRequest::Claim(node) => PeerReply::Claim(self.claim(node)),
             PeerRequest::Execute(step) => PeerReply::Executed(self.execute_here(&step)),
             PeerRequest::Direct(order) => PeerReply::Directed(self.direct(&order)),

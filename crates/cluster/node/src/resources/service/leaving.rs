@@ -62,6 +62,11 @@ impl ResourceService {
         }
     }
 
+    /// Whether the daemon was told to end.
+    pub fn is_stopping(&self) -> bool {
+        self.state().is_stopping
+    }
+
     fn evacuate(self: &Arc<Self>) {
         self.await_evacuation(|_| false);
         self.stop_remainder();

@@ -7,8 +7,9 @@ use cluster_cib::{crm, empty};
 use conf::Sources;
 
 use super::{Means, Members, Operation, Step, StepResult};
-use crate::node::fencing::Devices;
 use crate::node::fencing::runner::Runner;
+use crate::node::fencing::watchdog::WatchdogDevice;
+use crate::node::fencing::{Devices, FencingError};
 
 /// Logs its options in one line, lists the ports in `ports`, sleeps for `wait` seconds, and exits with `rc`.
 /// Its metadata is the file next to it.
@@ -39,6 +40,11 @@ impl Members for Cluster {
         let Means::Device(id) = &step.means else { return StepResult::Declined };
         self.executors.borrow_mut().push_str(member);
         self.runner.run(self.devices.get(id, member).unwrap(), step)
+    }
+
+    fn await_reset(&self, _: &WatchdogDevice) -> Result<String, FencingError> {
+        self.executors.borrow_mut().push('w');
+        Ok("a".to_owned())
     }
 
     fn proceeds_after(&self, delay: Duration) -> bool {
@@ -239,4 +245,39 @@ fn actions_beyond_the_limit_wait() {
     let began = std::time::Instant::now();
     std::thread::scope(|scope| [(); 3].map(|()| drop(scope.spawn(|| runner.run(device, &step)))));
     assert!(began.elapsed() >= Duration::from_millis(600));
+}
+
+#[test]
+fn the_watchdog_is_the_last_resort_unless_a_topology_places_it() {
+    let used = |text: &str| {
+        let cluster = Cluster::new(&format!("property stonith-watchdog-timeout=-1\n{text}"));
+        let can_fence = [false, true].map(|is_armed| cluster.devices.can_fence_if("b", is_armed));
+        (cluster.reboot().0, cluster.executors.take(), can_fence)
+    };
+    let (works, fails) =
+        ("primitive x stonith:fence_x", "primitive x stonith:fence_x params rc=1 pcmk_reboot_retries=1");
+    for (text, is_fenced, executors, can_fence) in [
+        (String::new(), true, "w", [false, true]),
+        (works.to_owned(), true, "a", [true, true]),
+        (fails.to_owned(), true, "aw", [true, true]),
+        (format!("{fails}\nfencing_topology b: x"), false, "a", [true, true]),
+        (format!("{works}\nfencing_topology b: watchdog x"), true, "w", [true, true]),
+        ("primitive dog stonith:fence_watchdog params pcmk_host_list=B".to_owned(), true, "w", [false, true]),
+        (
+            "primitive dog stonith:fence_watchdog params pcmk_host_list=a".to_owned(),
+            false,
+            "",
+            [false, false],
+        ),
+        (
+            "primitive dog stonith:fence_watchdog meta target-role=Stopped".to_owned(),
+            false,
+            "",
+            [false, false],
+        ),
+        ("property stonith-watchdog-timeout=0s".to_owned(), false, "", [false, false]),
+    ] {
+        assert_eq!(used(&text), (is_fenced, executors.to_owned(), can_fence), "{text}");
+    }
+    assert!(!Cluster::new("property stonith-watchdog-timeout=9").attempt(Action::On, "b", 0).0);
 }

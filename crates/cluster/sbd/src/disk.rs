@@ -1,0 +1,181 @@
+//! One SBD device, accessed with direct, synchronous I/O. Every call may block for as long as the device hangs.
+
+use std::fs::File;
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::{FileExt, FileTypeExt};
+use std::path::Path;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use block::Buffer;
+use os::clock::boottime_ns;
+use rustix::fs::{Mode, OFlags};
+
+use crate::format::{self, Header, HeaderError, Mailbox, Message, mailbox_sector, seconds, slot_sector};
+
+#[derive(Debug, thiserror::Error)]
+pub enum DiskError {
+    #[error("{0}")]
+    Io(io::Error),
+    #[error("it is not a block device")]
+    NotABlockDevice,
+    #[error("it is too small for the header and its slots, which take 511 sectors")]
+    TooSmall,
+    #[error(transparent)]
+    Header(#[from] HeaderError),
+    #[error("`{0}` has no slot; sbd has never run under that name")]
+    NoSlot(String),
+    #[error("all slots are in use")]
+    Full,
+    #[error("what was written is not read back")]
+    NotVerified,
+    #[error("no answer for {} s", .0.as_secs())]
+    TimedOut(Duration),
+    #[error("`{0}` has not cleared the test message")]
+    NoAnswer(String),
+    #[error("its timeouts differ from those with which sbd has started")]
+    OtherTimeouts,
+    #[error("its header, or this node's slot, has changed")]
+    Changed,
+    #[error(
+        "this node was fenced by {0}, and SBD_STARTMODE is clean; run `sbd -d DEVICE message LOCAL clear` to let it start"
+    )]
+    Fenced(String),
+}
+
+impl From<io::Error> for DiskError {
+    fn from(error: io::Error) -> Self {
+        let is_short = matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::StorageFull);
+        if is_short { Self::TooSmall } else { Self::Io(error) }
+    }
+}
+
+/// Tells another thread how long the current system call on a device has taken.
+#[derive(Default)]
+pub struct Activity {
+    /// Zero between calls.
+    since_ns: AtomicU64,
+}
+
+impl Activity {
+    pub fn waited(&self) -> Duration {
+        let since_ns = self.since_ns.load(Relaxed);
+        Duration::from_nanos(if since_ns == 0 { 0 } else { boottime_ns().saturating_sub(since_ns) })
+    }
+
+    fn during<T>(&self, call: impl FnOnce() -> T) -> T {
+        self.since_ns.store(boottime_ns(), Relaxed);
+        let result = call();
+        self.since_ns.store(0, Relaxed);
+        result
+    }
+}
+
+/// A slot that is in use.
+pub struct Slot {
+    pub number: u8,
+    pub node: String,
+    pub mailbox: Mailbox,
+}
+
+pub struct Disk<'a> {
+    file: File,
+    sector_bytes: u32,
+    activity: &'a Activity,
+}
+
+impl<'a> Disk<'a> {
+    pub fn open(path: &Path, activity: &'a Activity) -> Result<Self, DiskError> {
+        activity.during(|| {
+            // Opening another kind of device can have effects: it arms a watchdog.
+            if !path.metadata()?.file_type().is_block_device() {
+                return Err(DiskError::NotABlockDevice);
+            }
+            let flags = OFlags::RDWR | OFlags::DIRECT | OFlags::SYNC | OFlags::CLOEXEC;
+            let file = File::from(rustix::fs::open(path, flags, Mode::empty()).map_err(io::Error::from)?);
+            let sector_bytes = rustix::fs::ioctl_blksszget(&file).map_err(io::Error::from)?;
+            Ok(Self { file, sector_bytes, activity })
+        })
+    }
+
+    pub fn sector_bytes(&self) -> u32 {
+        self.sector_bytes
+    }
+
+    fn bytes(&self, sectors: usize) -> usize {
+        sectors * self.sector_bytes as usize
+    }
+
+    fn read(&self, first: usize, sectors: usize) -> Result<Buffer, DiskError> {
+        let mut buffer = Buffer::zeroed(self.bytes(sectors));
+        self.activity.during(|| self.file.read_exact_at(&mut buffer, self.bytes(first) as u64))?;
+        Ok(buffer)
+    }
+
+    /// Pads `content` with zeroes.
+    fn write(&self, first: usize, sectors: usize, content: &[u8]) -> Result<(), DiskError> {
+        let mut buffer = Buffer::zeroed(self.bytes(sectors));
+        buffer[..content.len()].copy_from_slice(content);
+        Ok(self.activity.during(|| self.file.write_all_at(&buffer, self.bytes(first) as u64))?)
+    }
+
+    /// Writes a header and empty slots, unless the device is too small for them.
+    pub fn create(&self, header: &Header) -> Result<(), DiskError> {
+        self.read(header.sectors() - 1, 1)?;
+        self.write(0, header.sectors(), &header.encode(self.sector_bytes))
+    }
+
+    pub fn header(&self) -> Result<Header, DiskError> {
+        Ok(Header::decode(&self.read(0, 1)?)?)
+    }
+
+    pub fn slots(&self, header: &Header) -> Result<Vec<Slot>, DiskError> {
+        let all = self.read(0, header.sectors())?;
+        let sector = |index: usize| &all[self.bytes(index)..self.bytes(index + 1)];
+        let slot = |number: u8| {
+            let node = format::decode_owner(sector(slot_sector(number)))?;
+            Some(Slot { number, node, mailbox: Mailbox::decode(sector(mailbox_sector(number))) })
+        };
+        Ok((0..header.slots).filter_map(slot).collect())
+    }
+
+    pub fn find(&self, header: &Header, node: &str) -> Result<Slot, DiskError> {
+        let found = self.slots(header)?.into_iter().find(|slot| slot.node.eq_ignore_ascii_case(node));
+        found.ok_or_else(|| DiskError::NoSlot(node.to_owned()))
+    }
+
+    /// Returns the node's slot, and claims a free one if it has none. Of two nodes that claim the same slot, the one
+    /// that was overwritten notices after the allocation timeout.
+    pub fn allocate(
+        &self,
+        header: &Header,
+        node: &str,
+        mut on_claim: impl FnMut(u8),
+    ) -> Result<Slot, DiskError> {
+        for _ in 0..=header.slots {
+            let mut slots = self.slots(header)?;
+            if let Some(at) = slots.iter().position(|slot| slot.node.eq_ignore_ascii_case(node)) {
+                return Ok(slots.swap_remove(at));
+            }
+            let is_free = |number: &u8| slots.iter().all(|slot| slot.number != *number);
+            let free = (0..header.slots).find(is_free).ok_or(DiskError::Full)?;
+            on_claim(free);
+            self.write(slot_sector(free), 1, &format::encode_owner(node))?;
+            std::thread::sleep(seconds(header.timeouts.allocate_s));
+        }
+        Err(DiskError::NotVerified)
+    }
+
+    /// Reads a slot's mailbox, and checks that the slot is still its node's.
+    pub fn mailbox(&self, slot: &Slot) -> Result<Mailbox, DiskError> {
+        let both = self.read(slot_sector(slot.number), 2)?;
+        let (owner, mailbox) = both.split_at(self.bytes(1));
+        let is_same = format::decode_owner(owner).is_some_and(|node| node == slot.node);
+        if is_same { Ok(Mailbox::decode(mailbox)) } else { Err(DiskError::Changed) }
+    }
+
+    pub fn post(&self, slot: &Slot, message: Message, sender: &str) -> Result<(), DiskError> {
+        self.write(mailbox_sector(slot.number), 1, &Mailbox::encode(message, sender))
+    }
+}

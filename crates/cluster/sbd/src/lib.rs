@@ -1,0 +1,25 @@
+//! SBD: a node resets itself when it has lost quorum, or finds a message on a shared disk that tells it to.
+//!
+//! - `watch` is the daemon `sbd watch`. It owns the `watchdog`, reads this node's mailboxes, and has `machine` reset
+//!   the node. The cluster daemon reports its health through [`protocol`].
+//! - `format` is the layout of an SBD device, `disk` accesses one, and `devices` all of them under a time limit.
+//! - `command` has the other commands of `sbd`, and `agent` is the fence agent behind `stonith:external/sbd`.
+//! - [`settings`] reads the options and /etc/default/sbd.
+//!
+//! *Invariant:* without disks, a watcher that has accepted a report feeds the watchdog only before the deadline in
+//! that daemon's latest report, until the same daemon releases it.
+
+mod agent;
+mod background;
+mod command;
+mod devices;
+mod disk;
+mod format;
+mod machine;
+pub mod protocol;
+pub mod settings;
+mod watch;
+mod watchdog;
+
+pub use agent::{agent_command_line, fence_external_sbd};
+pub use command::{command_line, sbd};

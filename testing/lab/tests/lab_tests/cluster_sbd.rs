@@ -1,0 +1,230 @@
+//! Fencing through SBD. A file stands in for the watchdog, and `sbd watch` resets its lab server with reboot(2).
+
+use std::time::Duration;
+
+use testing_lab::{SharedDisk, TestLab, can_run, cluster};
+
+const TIMEOUT: Duration = Duration::from_secs(90);
+
+const NODES: [(&str, &str); 3] = [("a", "10.1.0.2"), ("b", "10.1.0.3"), ("c", "10.1.0.4")];
+
+/// Logs the time from its start until the server is reset, like a writer that a stop does not reach.
+const AGENT: &str = "#!/bin/sh
+case $1 in
+start) touch /run/db; date +%s%3N > /root/writes; setsid sh -c \"while sleep 0.2; do date +%s%3N; done\" >> /root/writes 2>&1 < /dev/null & ;;
+stop) test ! -e /run/stuck || exit 1; rm -f /run/db;;
+monitor) test -e /run/db || exit 7;;
+esac";
+
+const RUNS: &str = "test -e /run/db";
+const WAS_RESET: &str = "test ! -e /run/watchdog";
+const WATCH: &str = "touch /run/watchdog && sbd -p /run/sbd.pid watch";
+
+/// Longer than it takes an unhealthy node to be reset.
+const OUTLAST: &str = "sleep 9";
+
+fn prepare(name: &str, size: usize, settings: &str) -> TestLab {
+    let (lab, nodes) = (TestLab::pair(name), &NODES[..size]);
+    nodes[2..].iter().for_each(|(server, _)| lab.boot(server, &["net"]));
+    cluster::configure_with_witness(&lab, nodes, None);
+    for (server, _) in nodes {
+        let prepare = format!(
+            "set -e; sed -i 's/token: .*/token: 1500/' /etc/corosync/corosync.conf
+             printf 'SBD_WATCHDOG_DEV=/run/watchdog\\n{settings}\\n' > /etc/default/sbd
+             mkdir -p /usr/lib/ocf/resource.d/test; cd /usr/lib/ocf/resource.d/test; echo '{AGENT}' > db; chmod +x db"
+        );
+        lab.inside(server, &prepare);
+    }
+    lab
+}
+
+fn start_daemon(lab: &TestLab, server: &str) {
+    lab.inside(
+        server,
+        "setsid lockstep cluster daemon >> /var/log/cluster 2>&1 < /dev/null & echo $! > /run/cluster.pid",
+    );
+}
+
+fn start(lab: &TestLab, server: &str) {
+    lab.wait_until(TIMEOUT, server, WATCH);
+    start_daemon(lab, server);
+}
+
+fn signal(lab: &TestLab, server: &str, signal: &str, daemon: &str) {
+    lab.inside(server, &format!("kill -{signal} $(cat /run/{daemon}.pid)"));
+}
+
+fn configure(lab: &TestLab, statements: &str) {
+    let text = format!(
+        "crm configure <<END\nprimitive db ocf:test:db op monitor interval=1s\nlocation home db 100: b
+         location away db 50: a\nproperty dc-deadtime=1s\n{statements}\nEND"
+    );
+    lab.wait_until(TIMEOUT, "a", &text);
+}
+
+/// Waits until `db` is at home, and for longer than `lockstep status` gives the nodes to announce their watchdogs.
+fn await_health(lab: &TestLab) {
+    lab.wait_until(TIMEOUT, "b", RUNS);
+    lab.wait_until(
+        TIMEOUT,
+        "a",
+        "sleep 6; lockstep status > /run/shown; ! grep -E 'cluster-(sbd|watchdog|node)' /run/shown",
+    );
+}
+
+fn await_reason(lab: &TestLab, server: &str, reason: &str) {
+    lab.wait_until(TIMEOUT, server, &format!("lockstep status | tr -s ' \\n' ' ' | grep -F '{reason}'"));
+}
+
+/// `a` must start `db` only after `b` has been reset.
+fn assert_takeover(lab: &TestLab) {
+    lab.wait_until(TIMEOUT, "a", RUNS);
+    lab.wait_until(TIMEOUT, "b", WAS_RESET);
+    let time_ms =
+        |server, end| lab.inside(server, &format!("{end} -n 1 /root/writes")).trim().parse::<u64>().unwrap();
+    let (last, first) = (time_ms("b", "tail"), time_ms("a", "head"));
+    assert!(last < first, "b wrote until {last}, and a from {first}");
+}
+
+#[test]
+fn diskless_a_node_is_reset_before_its_resources_move() {
+    if !can_run("diskless_a_node_is_reset_before_its_resources_move") {
+        return;
+    }
+    let lab = prepare("sbd-diskless", 3, "SBD_WATCHDOG_TIMEOUT=4");
+    start(&lab, "a");
+    lab.inside("a", &format!("{OUTLAST}; test -s /run/watchdog"));
+    ["b", "c"].into_iter().for_each(|server| start(&lab, server));
+    configure(&lab, "property stonith-watchdog-timeout=-1 no-quorum-policy=freeze");
+    let faults: [&dyn Fn(); 5] = [
+        &|| lab.fault(&["link-down", "b"]),
+        &|| signal(&lab, "b", "STOP", "cluster"),
+        &|| {
+            // The survivors must not forget the watchdog of b, nor be reset themselves.
+            ["a", "c"]
+                .into_iter()
+                .for_each(|server| lab.wait_until(TIMEOUT, server, "lockstep cluster upgrade"));
+            await_health(&lab);
+            signal(&lab, "b", "KILL", "cluster");
+        },
+        &|| drop(lab.inside("c", "stonith_admin --reboot b")),
+        &|| drop(lab.ssh("b", "touch /run/stuck; rm /run/db")),
+    ];
+    for fault in faults {
+        await_health(&lab);
+        fault();
+        assert_takeover(&lab);
+        lab.fault(&["link-up", "b"]);
+        start(&lab, "b");
+    }
+    await_health(&lab);
+    for (server, _) in NODES {
+        lab.inside(server, "kill $(cat /run/sbd.pid /run/cluster.pid) < /dev/null &");
+    }
+    for (server, _) in NODES {
+        lab.wait_until(TIMEOUT, server, "test ! -e /run/sbd.pid && test \"$(tail -c 1 /run/watchdog)\" = V");
+    }
+}
+
+#[test]
+fn diskless_a_node_without_a_watchdog_never_counts_as_reset() {
+    if !can_run("diskless_a_node_without_a_watchdog_never_counts_as_reset") {
+        return;
+    }
+    let lab = prepare("sbd-unarmed", 3, "SBD_WATCHDOG_TIMEOUT=4");
+    ["a", "c"].into_iter().for_each(|server| start(&lab, server));
+    start_daemon(&lab, "b");
+    configure(&lab, "property stonith-watchdog-timeout=2");
+    lab.wait_until(TIMEOUT, "b", RUNS);
+    await_reason(&lab, "b", "sbd is not running on b");
+    await_reason(&lab, "a", "b has announced no armed watchdog");
+    await_reason(&lab, "a", "is shorter than the 4 s of c");
+    signal(&lab, "b", "KILL", "cluster");
+    await_reason(&lab, "a", "b is not known to have had an armed watchdog");
+    lab.inside("a", &format!("{OUTLAST}; sleep 3; ! {RUNS} && lockstep cluster confirm-off b"));
+    lab.wait_until(TIMEOUT, "a", RUNS);
+    // A node that has left cleanly has released its watchdog, and the last one has no quorum.
+    signal(&lab, "c", "TERM", "cluster");
+    lab.wait_until(TIMEOUT, "a", WAS_RESET);
+    lab.inside("c", "sleep 3; test -e /run/watchdog");
+}
+
+#[test]
+fn disk_a_message_resets_the_lost_node_of_a_pair() {
+    if !can_run("disk_a_message_resets_the_lost_node_of_a_pair") {
+        return;
+    }
+    let lab = prepare("sbd-disk", 2, "SBD_DEVICE=/dev/sbd\\nSBD_STARTMODE=clean");
+    let disk = SharedDisk::attach(&lab, &["a", "b"], "/dev/sbd");
+    lab.inside("a", "sbd -d /dev/sbd -1 4 -2 0 -4 9 create");
+    ["a", "b"].into_iter().for_each(|server| start(&lab, server));
+    configure(&lab, "primitive pill stonith:external/sbd params pcmk_delay_base=a:30s");
+    await_health(&lab);
+    lab.fault(&["link-down", "b"]);
+    assert_takeover(&lab);
+
+    lab.fault(&["link-up", "b"]);
+    disk.add_to(&lab, "b", "/dev/sbd");
+    let refusal = lab.expect_status("b", WATCH, 1);
+    assert!(refusal.contains("this node was fenced by a"), "{refusal}");
+    lab.inside("b", &refusal.split('`').nth(1).unwrap().replace("DEVICE", "/dev/sbd"));
+    start(&lab, "b");
+    await_health(&lab);
+
+    // With quorum, both outlast the loss of the disk. Neither can then be fenced, so neither may go on alone.
+    lab.inside("a", "dd if=/dev/zero of=/dev/sbd count=1 oflag=direct");
+    await_reason(&lab, "b", "/dev/sbd: it has no SBD header");
+    lab.inside("a", &format!("{OUTLAST}; sleep 3; test -e /run/watchdog"));
+    lab.inside("b", RUNS);
+    lab.fault(&["link-down", "b"]);
+    ["a", "b"].into_iter().for_each(|server| lab.wait_until(TIMEOUT, server, WAS_RESET));
+}
+
+#[test]
+fn disk_one_of_three_may_hang_and_the_unit_follows_corosync() {
+    if !can_run("disk_one_of_three_may_hang_and_the_unit_follows_corosync") {
+        return;
+    }
+    let lab = TestLab::new("sbd-hang");
+    lab.nova(&["network-create", "net", "10.1.0.0/24"]);
+    lab.boot_with("This system", "systemd", "a", &["net"]);
+    cluster::configure_with_witness(&lab, &NODES[..1], None);
+    for name in ["xvdb", "xvdc", "xvdd"] {
+        lab.nova(&["volume-create", "--display-name", name, "1"]);
+        lab.nova(&["volume-attach", "a", name, &format!("/dev/{name}")]);
+    }
+    let sbd = "sbd -d /dev/xvdb -d /dev/xvdc -d /dev/xvdd";
+    lab.inside(
+        "a",
+        &format!(
+            "set -e; {sbd} -1 4 -2 0 -4 9 create; touch /run/watchdog
+             printf 'SBD_DEVICE=/dev/xvdb;/dev/xvdc;/dev/xvdd\\nSBD_WATCHDOG_DEV=/run/watchdog\\n' > /etc/default/sbd
+             printf 'SBD_PACEMAKER=no\\nSBD_DELAY_START=3\\n' >> /etc/default/sbd; systemctl enable sbd
+             began=$(date +%s); systemctl start corosync; test $(($(date +%s) - began)) -ge 3; {sbd} ping LOCAL
+             systemctl stop corosync"
+        ),
+    );
+    lab.wait_until(TIMEOUT, "a", "test \"$(tail -c 1 /run/watchdog)\" = V && ! systemctl is-active sbd");
+    lab.inside("a", "systemctl start corosync");
+    lab.fault(&["volume", "xvdb", "hang"]);
+    await_reason(&lab, "a", "/dev/xvdb: it does not answer");
+    assert!(lab.expect_status("a", &format!("{sbd} list"), 1).contains("/dev/xvdb: no answer for 3 s"));
+    lab.inside("a", &format!("{sbd} message a test && test -e /run/watchdog"));
+    lab.fault(&["volume", "xvdc", "error"]);
+    let refusal = lab.expect_status("a", &format!("{sbd} -I 1 message a test"), 1);
+    assert!(refusal.contains("not delivered on more than half"), "{refusal}");
+    // The server's processes are killed now, but it boots only once the hung read has ended.
+    std::thread::sleep(Duration::from_secs(9));
+    ["xvdb", "xvdc"].into_iter().for_each(|volume| lab.fault(&["volume", volume, "heal"]));
+    lab.wait_until(TIMEOUT, "a", WAS_RESET);
+}
+
+#[test]
+fn a_lab_server_opens_no_device_as_its_watchdog() {
+    if !can_run("a_lab_server_opens_no_device_as_its_watchdog") {
+        return;
+    }
+    let lab = TestLab::new("sbd-guard");
+    lab.boot("a", &[]);
+    assert!(lab.expect_status("a", "sbd -w /dev/zero watch", 1).contains("would reset its host"));
+}
