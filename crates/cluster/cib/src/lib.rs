@@ -10,6 +10,7 @@
 
 mod adjust;
 pub mod crm;
+mod dialect;
 mod element;
 mod error;
 mod finding;
@@ -23,6 +24,7 @@ mod upgrade;
 mod value;
 
 pub use adjust::{adjust, find_resource};
+pub use dialect::schema;
 pub use element::{Element, NotXml};
 pub use error::{EditError, NewFindings};
 pub use finding::{Fault, Finding, validate_change};

@@ -8,6 +8,7 @@ mod cluster;
 mod colocations;
 mod constraints;
 mod dates;
+mod dropped;
 mod fencing;
 mod leftovers;
 mod locations;
@@ -23,6 +24,7 @@ mod rules;
 use cluster_model::{Configuration, Resource};
 use jiff::Zoned;
 
+use crate::dialect::{SCHEMA_4, schema};
 use crate::element::Element;
 use crate::finding::Finding;
 use crate::upgrade;
@@ -82,6 +84,9 @@ pub fn read_without_holds(cib: &Element, now: &Zoned) -> Reading {
         let names: resources::Names<'_> = resources::read(&mut reader, section, &mut configuration);
         constraints::read(&mut reader, section, names, &mut configuration);
         cluster::warn_of_leased_storage(&mut reader, &configuration);
+        if schema(&cib) >= Some(SCHEMA_4) {
+            dropped::report(&mut reader, section);
+        }
         configuration.fence_levels = fencing::topology(&mut reader, section, &configuration);
         configuration.alerts = alerts::read(&mut reader, section);
     }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_model::Score;
 
+use crate::dialect::{SCHEMA_4, schema};
 use crate::element::Element;
 use crate::table::{self, Scope};
 use crate::upgrade;
@@ -59,6 +60,7 @@ pub const MANDATORY_SECTIONS: [&str; 4] = ["crm_config", "nodes", "resources", "
 pub fn repair(cib: &mut Element) -> Vec<String> {
     let mut changes: Vec<String> = Vec::new();
     let is_old: bool = upgrade::is_needed(cib);
+    let lacks_masters = schema(cib) >= Some(SCHEMA_4);
     let configuration: &mut Element = cib.child_mut("configuration");
     for section in MANDATORY_SECTIONS {
         if configuration.child(section).is_none() {
@@ -68,6 +70,9 @@ pub fn repair(cib: &mut Element) -> Vec<String> {
     }
     respell(configuration, &mut changes);
     name_clones(configuration, &mut changes);
+    if lacks_masters {
+        replace_masters(configuration.child_mut("resources"), &mut changes);
+    }
     let needed = configuration.descendants().into_iter().filter_map(schema_needed).max();
     // Pacemaker 1 can still read a CIB that keeps its schema, so that one is upgraded only while it is read.
     if is_old && needed.is_some() {
@@ -87,12 +92,6 @@ pub fn duplicate_id(cib: &Element) -> Option<&str> {
     let elements =
         cib.child("configuration")?.descendants().into_iter().filter(|element| has_xml_id(element));
     elements.map(Element::id).find(|id| !seen.insert(id))
-}
-
-/// The version in `validate-with`.
-pub(crate) fn schema(cib: &Element) -> Option<(u32, u32)> {
-    let (major, minor) = cib.get("validate-with")?.strip_prefix("pacemaker-")?.split_once('.')?;
-    Some((major.parse().ok()?, minor.parse().ok()?))
 }
 
 fn schema_needed(element: &Element) -> Option<(u32, u32)> {
@@ -215,6 +214,14 @@ fn name_clones(configuration: &mut Element, changes: &mut Vec<String>) {
                 named.clone_from(clone);
             }
         }
+    }
+}
+
+fn replace_masters(resources: &mut Element, changes: &mut Vec<String>) {
+    for master in resources.children.iter_mut().filter(|resource| resource.name == "master") {
+        "clone".clone_into(&mut master.name);
+        master.set_pair("meta_attributes", "promotable", Some("true"));
+        changes.push(format!("{} is written as a promotable clone, as Pacemaker 3 expects it", master.id()));
     }
 }
 

@@ -44,7 +44,7 @@ pub struct Row {
 
 /// What the value of a setting without effect must look like for `crm_verify`.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Syntax {
+pub enum Syntax {
     Text,
     Boolean,
     Number,
@@ -64,7 +64,8 @@ impl Row {
         Self { syntax, ..self }
     }
 
-    pub(crate) fn syntax(&self) -> Syntax {
+    /// What the value must look like, if the setting has no effect.
+    pub fn syntax(&self) -> Syntax {
         self.syntax
     }
 
@@ -151,7 +152,7 @@ pub fn find_value(element: &str, name: &str, value: &str) -> Option<&'static Row
 }
 
 /// The rows that enumerate the values of a setting; empty if it has no enumeration.
-pub(crate) fn values_of(element: &str, name: &str) -> Vec<&'static Row> {
+pub fn values_of(element: &str, name: &str) -> Vec<&'static Row> {
     let of = |key: &str| rows_of(Scope::Value(key));
     Some(of(&format!("{element}/{name}"))).filter(|rows| !rows.is_empty()).unwrap_or_else(|| of(name))
 }

@@ -1,8 +1,8 @@
 //! Moves the settings of Pacemaker 1 to where `cibadmin --upgrade` puts them. What that command drops is left in place,
 //! to be reported.
 
+use crate::dialect::schema;
 use crate::element::Element;
-use crate::repair::schema;
 use crate::value;
 
 /// Properties that could be written with underscores.

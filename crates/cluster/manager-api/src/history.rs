@@ -59,6 +59,7 @@ pub fn member_status(
         expected: Some(Join::Member),
         attributes: transient,
         resources,
+        ..NodeStatus::default()
     }
 }
 

@@ -27,7 +27,7 @@ pub struct ClusterOptions {
     pub is_fencing_enabled: bool,
     /// Nodes can be fenced without a device in the CIB, by cluster.conf's methods. The daemon sets this.
     pub has_external_fencing: bool,
-    /// A healthy clone instance is never stopped only for another to start on its node. Pacemaker 2.1.5 does that.
+    /// A healthy clone instance is never stopped only for another to start on its node. Pacemaker sometimes does that.
     pub keeps_instances: bool,
     /// `stonith-action`: `reboot` or `off`.
     pub fence_action: &'static str,
@@ -40,6 +40,8 @@ pub struct ClusterOptions {
     /// `concurrent-fencing`.
     pub fences_concurrently: bool,
     pub priority_fencing_delay: Duration,
+    /// How long a member may lack a controller before it is fenced; zero for ever.
+    pub node_pending_timeout: Duration,
     pub dc_deadtime: Duration,
     /// `shutdown-lock`.
     pub locks_at_shutdown: bool,
@@ -115,6 +117,7 @@ impl Default for ClusterOptions {
             fences_unseen_nodes: true,
             fences_concurrently: false,
             priority_fencing_delay: Duration::ZERO,
+            node_pending_timeout: Duration::ZERO,
             dc_deadtime: Duration::from_secs(20),
             locks_at_shutdown: false,
             shutdown_lock_limit: Duration::ZERO,

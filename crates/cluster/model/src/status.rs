@@ -24,6 +24,8 @@ pub struct NodeStatus {
     pub name: String,
     /// `in_ccm`; `None` if the attribute is missing.
     pub is_member: Option<bool>,
+    /// When it became a member, if `in_ccm` says so.
+    pub member_since_s: Option<i64>,
     /// `crmd="online"`.
     pub has_controller: bool,
     pub join: Option<Join>,
@@ -31,6 +33,8 @@ pub struct NodeStatus {
     pub expected: Option<Join>,
     /// Its transient attributes, including fail counts, promotion scores, `shutdown` and `terminate`.
     pub attributes: Attributes,
+    /// Its transient capacities, which count where none is configured.
+    pub utilization: Attributes,
     pub resources: Vec<ResourceHistory>,
 }
 

@@ -1,5 +1,5 @@
 //! The resource scheduler: a pure function from a cluster's configuration and status to a [`Transition`], the
-//! graph of actions that brings the cluster to the configured state. It decides as Pacemaker 2.1 does.
+//! graph of actions that brings the cluster to the configured state. It decides as Pacemaker 3 does.
 //!
 //! The phases run in this order, and docs/design/scheduler.md describes them:
 //!

@@ -67,7 +67,7 @@ struct CommandLine {
     /// Raise the epoch by one
     #[arg(short = 'B', long, group = "command")]
     bump: bool,
-    /// Raise validate-with to the newest schema; needs --force
+    /// Raise an older validate-with to pacemaker-3.9; needs --force
     #[arg(short = 'u', long, group = "command")]
     upgrade: bool,
     /// Print an empty CIB
@@ -223,7 +223,10 @@ impl CommandLine {
         } else if self.bump {
             edit::raise(cib, "epoch");
         } else if self.upgrade {
-            cib.set("validate-with", LATEST_SCHEMA);
+            // Pacemaker 3's schema changes defaults, so no CIB is raised to it.
+            if cluster_cib::schema(cib) < cluster_cib::schema(&empty(LATEST_SCHEMA)) {
+                cib.set("validate-with", LATEST_SCHEMA);
+            }
         } else if let Target::XPath(xpath) = target {
             edit::delete_selected(cib, xpath, self.delete_all)?;
         } else {

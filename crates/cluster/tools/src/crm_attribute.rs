@@ -2,6 +2,7 @@
 //! short forms of it.
 
 mod location;
+mod properties;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -36,6 +37,12 @@ struct CommandLine {
     /// Delete the attribute
     #[arg(short = 'D', long, alias = "delete-attr")]
     delete: bool,
+    /// Describe the cluster properties
+    #[arg(short = 'L', long, value_name = "TYPE", value_parser = ["cluster"], conflicts_with_all = ["update", "delete"])]
+    list_options: Option<String>,
+    /// With --list-options: also those that have no effect or are unsupported
+    #[arg(short = 'a', long, requires = "list_options")]
+    all: bool,
     /// The attribute's name
     #[arg(short = 'n', long, alias = "attr-name")]
     name: Option<String>,
@@ -149,6 +156,10 @@ impl CommandLine {
     }
 
     fn execute(&self, output: &mut Output) -> Result<(), Failure> {
+        if self.list_options.is_some() {
+            properties::list(self.all, output);
+            return Ok(());
+        }
         let resource: Option<String> = self.promoted_resource()?;
         let name: Option<String> = resource.as_ref().map(|id| format!("master-{id}")).or(self.name.clone());
         let section: Section = match self.lifetime.or(self.section) {

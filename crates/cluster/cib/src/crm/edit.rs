@@ -7,7 +7,6 @@ use super::references::{drop_references, resolve_objects};
 use super::{MEMBER, section_of};
 use crate::element::Element;
 use crate::error::EditError;
-use crate::repair;
 
 /// Puts statements into a CIB: each replaces what has its name, but options are added to those there are.
 ///
@@ -15,7 +14,7 @@ use crate::repair;
 /// A group or clone of something that there is not, or that is in another one.
 pub fn update(cib: &mut Element, mut statements: Vec<Element>) -> Result<(), EditError> {
     // Pacemaker knows the new names of roles since 2.1, and its schema 4 no longer knows the old ones.
-    if repair::schema(cib).is_none_or(|schema| schema < (3, 7)) {
+    if crate::schema(cib).is_none_or(|schema| schema < (3, 7)) {
         statements.iter_mut().for_each(use_legacy_role_names);
     }
     // Levels without a target are for all nodes, including those that later statements add.

@@ -12,6 +12,7 @@ use super::ACCEPTS_DATA_LOSS;
 use super::pairs::{Pairs, Sets};
 use super::reader::{Reader, Setting};
 use super::rules::Subject;
+use crate::dialect::Dialect;
 use crate::element::Element;
 use crate::table::Scope;
 
@@ -24,8 +25,9 @@ pub fn properties<'a>(reader: &mut Reader<'a>, section: &'a Element) -> (Cluster
     let pairs: Pairs<'a> =
         Sets::read(reader, config.as_slice(), "cluster_property_set", Some(Scope::Property))
             .pairs(reader, &Subject::default());
+    let fences_concurrently = reader.dialect() == Dialect::V3;
     let mut options: ClusterOptions =
-        ClusterOptions { fence_timeout: FENCE_TIMEOUT, ..ClusterOptions::default() };
+        ClusterOptions { fence_timeout: FENCE_TIMEOUT, fences_concurrently, ..ClusterOptions::default() };
     // Pacemaker 3's name of a property follows the one that it replaces.
     for (names, flag) in [
         ("symmetric-cluster", &mut options.is_symmetric),
@@ -47,6 +49,7 @@ pub fn properties<'a>(reader: &mut Reader<'a>, section: &'a Element) -> (Cluster
         ("stonith-timeout fencing-timeout", &mut options.fence_timeout),
         ("priority-fencing-delay", &mut options.priority_fencing_delay),
         ("shutdown-lock-limit", &mut options.shutdown_lock_limit),
+        ("node-pending-timeout", &mut options.node_pending_timeout),
         ("dc-deadtime", &mut options.dc_deadtime),
         ("cluster-recheck-interval", &mut options.recheck_interval),
     ] {

@@ -1,11 +1,14 @@
 //! Location constraints.
 
-use cluster_model::{Discovery, Location, LocationScore, Role, Rule, Score};
+use cluster_model::{
+    AttributeTest, Comparison, Discovery, Location, LocationScore, Role, Rule, Score, ValueSource,
+};
 use regex::{Captures, Regex};
 
 use super::constraints::Constraints;
 use super::reader::Setting;
 use super::rules::{self, Condition, Subject};
+use crate::dialect::Dialect;
 use crate::element::Element;
 use crate::value::role;
 
@@ -119,11 +122,12 @@ impl<'a> Constraints<'a, '_> {
                     let score: LocationScore = match weight {
                         Weight::Score(score) => LocationScore::Rule { id, rule, score: *score },
                         Weight::Attribute(name) if self.reader.has_room_for(name.len()) => {
-                            LocationScore::Attribute {
-                                id,
-                                rule,
-                                attribute: subject.expand(self.reader, name),
-                            }
+                            let attribute = subject.expand(self.reader, name);
+                            let rule = match self.reader.dialect() {
+                                Dialect::V3 => Rule::All(vec![rule, defined(&attribute)]),
+                                _ => rule,
+                            };
+                            LocationScore::Attribute { id, rule, attribute }
                         }
                         Weight::Attribute(_) => return,
                     };
@@ -139,4 +143,15 @@ impl<'a> Constraints<'a, '_> {
             });
         }
     }
+}
+
+/// Pacemaker 2 bans a node that lacks a rule's `score-attribute`. Pacemaker 3 leaves that node alone.
+fn defined(attribute: &str) -> Rule {
+    Rule::Attribute(AttributeTest {
+        attribute: attribute.to_owned(),
+        comparison: Comparison::Defined,
+        value: None,
+        source: ValueSource::Literal,
+        value_type: None,
+    })
 }

@@ -5,6 +5,7 @@ use support::Risk;
 
 use super::pairs::Pairs;
 use super::reader::{Reader, Setting};
+use crate::dialect::Dialect;
 use crate::element::Element;
 
 /// `pairs` include the inherited ones. `is_promotable` is about the top-level resource.
@@ -40,7 +41,11 @@ pub fn options<'a>(reader: &mut Reader<'a>, pairs: &Pairs<'a>, is_promotable: bo
             "fencing" => Requires::Fencing,
             _ => Requires::Unfencing,
         }),
-        migration_threshold: if threshold < Score::ZERO { Score::new(1) } else { threshold },
+        migration_threshold: match reader.dialect() {
+            _ if threshold >= Score::ZERO => threshold,
+            Dialect::V3 => Score::INFINITY,
+            _ => Score::new(1),
+        },
         failure_timeout: pairs.duration(reader, "failure-timeout").unwrap_or_default(),
         multiple_active: match pairs.word(reader, "multiple-active") {
             Some("stop_only") => MultipleActive::StopOnly,
@@ -95,14 +100,16 @@ pub struct CloneOptions {
 
 impl CloneOptions {
     pub fn read<'a>(reader: &mut Reader<'a>, pairs: &Pairs<'a>, is_master: bool) -> Self {
-        let [is_unique, is_ordered, is_interleaved, is_promotable, _] =
-            ["globally-unique", "ordered", "interleave", "promotable", "notify"]
+        let [is_ordered, is_interleaved, is_promotable, _] =
+            ["ordered", "interleave", "promotable", "notify"]
                 .map(|name| pairs.flag(reader, name) == Some(true));
         let mut count = |name: &str| pairs.count(reader, name, Risk::Unsafe);
         let (max, node_max, min) =
             (count("clone-max"), count("clone-node-max").unwrap_or(1), count("clone-min"));
         let promoted_max: usize = count("promoted-max").or(count("master-max")).unwrap_or(1);
         let promoted_node_max: usize = count("promoted-node-max").or(count("master-node-max")).unwrap_or(1);
+        let is_unique =
+            pairs.flag(reader, "globally-unique").unwrap_or(node_max > 1 && reader.dialect() == Dialect::V3);
         if let Some(setting) = pairs.setting(reader, "clone-node-max").filter(|_| node_max > 1 && !is_unique)
         {
             let reason: String = "only a clone with globally-unique=true runs twice on a node".to_owned();

@@ -11,6 +11,7 @@ use super::dates;
 use super::pairs::{Pairs, Sets};
 use super::reader::{Reader, Setting};
 use super::rules::Subject;
+use crate::dialect::Dialect;
 use crate::element::Element;
 use crate::table::{self, Scope};
 use crate::value::role;
@@ -54,9 +55,13 @@ pub fn read<'a>(
         check_action(reader, name, interval);
         let subject: Subject<'_> =
             Subject { agent: Some(agent), operation: Some((name.value, interval)), ..Subject::default() };
-        // In an `<op>`, Pacemaker 2.1 lets each pair override those that it has read before.
-        let meta: Pairs<'a> =
-            Sets::read(reader, &[op], "meta_attributes", Some(OP)).pairs(reader, &subject).reversed();
+        let mut meta = Sets::read(reader, &[op], "meta_attributes", Some(OP)).pairs(reader, &subject);
+        if reader.dialect() < Dialect::V2_1_7 {
+            // In an `<op>`, these releases let each pair override those that they have read before.
+            meta = meta.reversed();
+        } else {
+            refuse_options_by_node(reader, op);
+        }
         let pairs: Pairs<'a> = Pairs::of(OPTIONS.into_iter().filter_map(|name| reader.attribute(op, name)))
             .before(&meta)
             .before(&defaults.pairs(reader, &subject));
@@ -89,6 +94,14 @@ pub fn read<'a>(
         });
     }
     operations
+}
+
+/// Since 2.1.7, Pacemaker evaluates an operation's own meta-attributes for each node.
+fn refuse_options_by_node<'a>(reader: &mut Reader<'a>, op: &'a Element) {
+    if op.all("meta_attributes").flat_map(Element::descendants).any(|inner| inner.name == "expression") {
+        let reason = "an operation has the same options on all nodes, so such an expression never holds";
+        reader.unsupported(op, "a rule on node attributes", Risk::Degraded, reason);
+    }
 }
 
 /// The primitive's `<op>`s, and then those of its template for which it has none with the same name and role.

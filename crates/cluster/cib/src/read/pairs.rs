@@ -54,7 +54,7 @@ impl<'a> Sets<'a> {
                 ranked.push((set.id() == BOOTSTRAP, reader.score_of(set).unwrap_or_default(), set));
             }
         }
-        // Of sets with the same score, Pacemaker 2.1 prefers the last.
+        // Of sets with the same score, Pacemaker prefers the last.
         ranked.reverse();
         ranked.sort_by_key(|(is_first, score, _)| Reverse((*is_first, *score)));
         let sets: Self = Self(ranked.into_iter().map(|(.., set)| Set::read(reader, set)).collect());

@@ -8,6 +8,7 @@ use cluster_model::Score;
 use jiff::Zoned;
 use support::{Risk, Support, Unsupported};
 
+use crate::dialect::Dialect;
 use crate::element::Element;
 use crate::finding::Fault;
 use crate::table::{self, Scope};
@@ -45,6 +46,7 @@ pub struct Problem<'a> {
 
 pub struct Reader<'a> {
     cib: &'a Element,
+    dialect: Dialect,
     now: &'a Zoned,
     valid_until_s: Option<i64>,
     /// `None` once [`EXPANSION_BYTES_MAX`] has been exceeded and reported.
@@ -68,6 +70,7 @@ impl<'a> Reader<'a> {
     pub fn new(cib: &'a Element, now: &'a Zoned) -> Self {
         let mut reader: Self = Self {
             cib,
+            dialect: Dialect::of(cib),
             now,
             valid_until_s: None,
             room_bytes: Some(EXPANSION_BYTES_MAX),
@@ -108,6 +111,10 @@ impl<'a> Reader<'a> {
             reader.by_id.insert(element.id(), element);
         }
         reader
+    }
+
+    pub fn dialect(&self) -> Dialect {
+        self.dialect
     }
 
     pub fn now(&self) -> &'a Zoned {

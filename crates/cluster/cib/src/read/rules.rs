@@ -8,6 +8,7 @@ use support::Risk;
 
 use super::dates;
 use super::reader::{Address, Reader, Setting};
+use crate::dialect::Dialect;
 use crate::element::Element;
 
 /// `id-ref`s can nest rules more deeply than XML does.
@@ -112,7 +113,10 @@ impl<'a> Condition<'a> {
     fn resource(reader: &mut Reader<'a>, element: &'a Element) -> Self {
         let [class, provider, name] =
             ["class", "provider", "type"].map(|name| reader.attribute(element, name).map(|own| own.value));
-        if provider.is_none() && class.is_none_or(|class| class == "ocf") {
+        if reader.dialect() < Dialect::V2_1_8
+            && provider.is_none()
+            && class.is_none_or(|class| class == "ocf")
+        {
             reader.warn(element, &element.name, "without a provider it matches no OCF agent");
         }
         Self::Resource { class, provider, name }
@@ -149,7 +153,8 @@ impl<'a> Condition<'a> {
             }
             Self::Resource { class, provider, name } => Rule::Constant(subject.agent.is_some_and(|agent| {
                 class.is_none_or(|class| class == agent.class)
-                    && *provider == agent.provider.as_deref()
+                    && (*provider == agent.provider.as_deref()
+                        || provider.is_none() && reader.dialect() >= Dialect::V2_1_8)
                     && name.is_none_or(|name| name == agent.name)
             })),
             Self::Operation { name, interval } => Rule::Constant(

@@ -2,7 +2,9 @@
 
 use std::str::FromStr;
 
-use cluster_model::{Agent, ExecutionStatus, Join, NodeStatus, OperationRecord, ResourceHistory, Status};
+use cluster_model::{
+    Agent, Attributes, ExecutionStatus, Join, NodeStatus, OperationRecord, ResourceHistory, Status,
+};
 
 use super::{EXECUTIONS, JOINS, StatusError};
 use crate::element::Element;
@@ -31,25 +33,26 @@ fn node(state: &Element) -> Result<NodeStatus, StatusError> {
     };
     // Since Pacemaker 2.1.7 these attributes hold the time of joining, or zero.
     let has_joined = |text: &str| text.parse::<u64>().is_ok_and(|since_s| since_s > 0);
-    let mut pairs: Vec<(&str, &str)> =
-        state.all("transient_attributes").flat_map(|owner| owner.pairs("instance_attributes")).collect();
-    pairs.retain(|(_, value)| !value.eq_ignore_ascii_case("#default"));
+    let transient = |tag: &str| -> Attributes {
+        let mut pairs: Vec<_> =
+            state.all("transient_attributes").flat_map(|owner| owner.pairs(tag)).collect();
+        pairs.retain(|(_, value)| !value.eq_ignore_ascii_case("#default"));
+        pairs.into_iter().rev().map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
+    };
     let resources =
         state.all("lrm").flat_map(|lrm| lrm.all("lrm_resources")).flat_map(|list| list.all("lrm_resource"));
     Ok(NodeStatus {
         id: state.id().to_owned(),
         name: state.get("uname").unwrap_or_default().to_owned(),
         is_member: state.get("in_ccm").map(|text| boolean(text).unwrap_or_else(|| has_joined(text))),
+        member_since_s: state.get("in_ccm").and_then(|text| text.parse().ok()).filter(|since_s| *since_s > 1),
         has_controller: state
             .get("crmd")
             .is_some_and(|text| text.eq_ignore_ascii_case("online") || has_joined(text)),
         join: join("join"),
         expected: join("expected"),
-        attributes: pairs
-            .into_iter()
-            .rev()
-            .map(|(name, value)| (name.to_owned(), value.to_owned()))
-            .collect(),
+        attributes: transient("instance_attributes"),
+        utilization: transient("utilization"),
         resources: resources.map(history).collect::<Result<_, _>>()?,
     })
 }

@@ -38,25 +38,35 @@ fn node(node: &NodeStatus) -> Element {
     let word = |join: Option<Join>| {
         JOINS.into_iter().find(|(own, _)| Some(*own) == join).map(|(_, word)| word.to_owned())
     };
+    let membership = |is_member: bool| match node.member_since_s {
+        Some(since_s) if is_member => since_s.to_string(),
+        _ => is_member.to_string(),
+    };
     let mut state: Element = element(
         "node_state",
         [
             ("id", Some(node.id.clone())),
             ("uname", Some(node.name.clone())),
-            ("in_ccm", node.is_member.map(|is_member| is_member.to_string())),
+            ("in_ccm", node.is_member.map(membership)),
             ("crmd", Some(if node.has_controller { "online" } else { "offline" }.to_owned())),
             ("join", word(node.join)),
             ("expected", word(node.expected)),
         ],
     );
-    if !node.attributes.is_empty() {
-        let pairs = node.attributes.iter().map(|(name, value)| {
-            let id: String = format!("status-{}-{name}", node.id).replace(|c| !is_id_character(c), ".");
+    let set = |tag: &str, id: String, values: &Attributes| {
+        let pairs = values.iter().map(|(name, value)| {
+            let id: String = format!("{id}-{name}").replace(|c| !is_id_character(c), ".");
             Element::new("nvpair").with("id", id).with("name", name).with("value", value)
         });
-        let set: Element =
-            containing(Element::new("instance_attributes").with("id", format!("status-{}", node.id)), pairs);
-        state.children.push(containing(Element::new("transient_attributes").with("id", &node.id), [set]));
+        (!values.is_empty()).then(|| containing(Element::new(tag).with("id", &id), pairs))
+    };
+    let sets = [
+        set("instance_attributes", format!("status-{}", node.id), &node.attributes),
+        set("utilization", format!("status-{}-utilization", node.id), &node.utilization),
+    ];
+    if sets.iter().any(Option::is_some) {
+        let sets = sets.into_iter().flatten();
+        state.children.push(containing(Element::new("transient_attributes").with("id", &node.id), sets));
     }
     let resources: Element =
         containing(Element::new("lrm_resources"), node.resources.iter().map(|own| history(own, node)));

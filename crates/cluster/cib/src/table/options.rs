@@ -29,7 +29,9 @@ pub(super) const ROWS: &[Row] = &[
     row(Property, "load-threshold", NoEffect(TRANSITIONS)),
     row(Property, "concurrent-fencing", NoEffect("lost nodes are always fenced in parallel, within pcmk_action_limit")).of(Syntax::Boolean),
     row(Property, "election-timeout shutdown-escalation join-integration-timeout join-finalization-timeout \
-        crmd-integration-timeout crmd-finalization-timeout node-pending-timeout", NoEffect(PROTOCOLS)).of(Syntax::Duration),
+        crmd-integration-timeout crmd-finalization-timeout", NoEffect(PROTOCOLS)).of(Syntax::Duration),
+    row(Property, "node-pending-timeout",
+        NoEffect("one daemon holds the membership and manages the resources, so no member lacks a controller")).of(Syntax::Duration),
     row(Property, "cluster-ipc-limit", NoEffect(PROTOCOLS)).of(Syntax::Number),
     row(Property, "stonith-max-attempts fencing-max-attempts", NoEffect("fencing is repeated until it succeeds")).of(Syntax::Number),
     row(Property, "shutdown-lock shutdown-lock-limit", Implemented),

@@ -12,6 +12,7 @@ mod rules;
 mod status;
 mod takeover;
 mod verify;
+mod versions;
 
 use std::path::Path;
 

@@ -2,4 +2,5 @@
 
 mod executor;
 mod harness;
+mod properties;
 mod transitions;

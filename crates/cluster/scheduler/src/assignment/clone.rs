@@ -6,11 +6,11 @@
 use std::cmp::Reverse;
 use std::collections::HashMap;
 
-use cluster_model::{CloneSet, Role, Score};
+use cluster_model::{CloneSet, Score};
 
 use super::Assigner;
 use super::influence::Influence;
-use crate::cluster::{Cause, Colocation, NodeId, Resource, ResourceId, Scores, Stage};
+use crate::cluster::{Cause, NodeId, Resource, ResourceId, Scores, Stage};
 
 /// An instance's claim to be assigned early. The lesser value goes first.
 #[derive(Default, Eq, Ord, PartialEq, PartialOrd)]
@@ -32,8 +32,15 @@ struct Spread {
     node_max: usize,
     /// The instances on each node so far.
     counts: Vec<usize>,
-    /// There are fewer instances than nodes, so mere preferences decide which nodes get one.
-    has_choice: bool,
+}
+
+/// What becomes of an active instance's claim to its node.
+enum Stay {
+    Kept,
+    /// Other nodes are better for all instances that are left.
+    Outbid,
+    /// Its colocations rule the node out.
+    Impossible,
 }
 
 impl<'a> Assigner<'_, 'a> {
@@ -60,6 +67,8 @@ impl<'a> Assigner<'_, 'a> {
         if self.configuration.options.keeps_instances {
             self.undo_shuffles(&instances, &own_scores);
         }
+        // An optional colocation with the clone considers its instances in this order.
+        self[clone].children = instances;
         if set.is_promotable {
             self.choose_roles(clone, set);
         }
@@ -110,12 +119,7 @@ impl<'a> Assigner<'_, 'a> {
         let available: usize =
             self[clone].scores.iter().filter(|&(node, _)| self[node].is_available()).count();
         let share: usize = max.checked_div(available).unwrap_or_default().max(1);
-        let mut spread: Spread = Spread {
-            clone,
-            node_max: set.node_max,
-            counts: vec![0; self.nodes.len()],
-            has_choice: max < available,
-        };
+        let mut spread: Spread = Spread { clone, node_max: set.node_max, counts: vec![0; self.nodes.len()] };
         // A blocked instance cannot leave its node, so no other instance may take its place.
         let is_blocked =
             |&instance: &ResourceId| self.any_in(instance, |part| part.is_blocked && part.is_active());
@@ -124,6 +128,7 @@ impl<'a> Assigner<'_, 'a> {
             .collect();
         blocked.iter().for_each(|(_, node)| spread.counts[node.0] += 1);
         let mut placed: usize = blocked.len();
+        let mut displaced = Vec::new();
         for &instance in instances {
             if let Some(node) = self.current_node(instance)
                 && !blocked.contains(&(instance, node))
@@ -132,7 +137,11 @@ impl<'a> Assigner<'_, 'a> {
                 && self[node].is_available()
                 && spread.counts[node.0] < share
             {
-                placed += usize::from(self.place_instance(&mut spread, instance, Some(node)));
+                match self.keep_instance(&mut spread, instance, node, max - placed) {
+                    Stay::Kept => placed += 1,
+                    Stay::Impossible if self[instance].is_group() => displaced.push(instance),
+                    Stay::Impossible | Stay::Outbid => {}
+                }
             }
         }
         for (instance, node) in blocked {
@@ -141,12 +150,13 @@ impl<'a> Assigner<'_, 'a> {
             self.place_instance(&mut spread, instance, None);
             spread.counts[node.0] = reserved;
         }
-        for &instance in instances {
+        // As in Pacemaker, a group that cannot stay is replaced by an inactive instance rather than moved.
+        for &instance in instances.iter().filter(|own| !displaced.contains(own)).chain(&displaced) {
             if self[instance].stage != Stage::Unassigned {
                 continue;
             }
             if placed < max {
-                placed += usize::from(self.place_instance(&mut spread, instance, None));
+                placed += usize::from(self.place_instance(&mut spread, instance, None).is_some());
             } else {
                 self.ban_everywhere(instance, Cause::CloneMax);
             }
@@ -185,45 +195,51 @@ impl<'a> Assigner<'_, 'a> {
         }
     }
 
-    /// With `only`, the instance gets that node or stays unassigned.
-    fn place_instance(&mut self, spread: &mut Spread, instance: ResourceId, only: Option<NodeId>) -> bool {
-        self.inherit_colocations(spread, instance);
-        if only.is_some_and(|node| !self[instance].scores.permits(node)) {
-            return false;
+    /// Leaves the instance on its node if any of the `unplaced` instances would get that node. Otherwise it stays
+    /// unassigned.
+    fn keep_instance(
+        &mut self,
+        spread: &mut Spread,
+        instance: ResourceId,
+        node: NodeId,
+        unplaced: usize,
+    ) -> Stay {
+        if !self[instance].scores.permits(node) {
+            return Stay::Outbid;
         }
-        self.ban_unsuitable_nodes(spread, instance);
         let save = |part: ResourceId| {
             (part, self[part].scores.clone(), self[part].notes.len(), self[part].next_role)
         };
-        let saved: Vec<(ResourceId, Scores, usize, Option<Role>)> =
-            only.map(|_| self.family(instance).into_iter().map(save).collect()).unwrap_or_default();
-        let Some(node) = self.assign(instance, only) else { return false };
-        if only.is_some_and(|only| only != node) {
-            for (part, scores, note_count, next_role) in saved {
-                self.release(part);
-                let part: &mut Resource<'a> = &mut self[part];
-                (part.stage, part.scores, part.next_role) = (Stage::Unassigned, scores, next_role);
-                part.notes.truncate(note_count);
+        let saved: Vec<_> = self.family(instance).into_iter().map(save).collect();
+        // Each better node is reserved for another instance, until this node is the best that is left.
+        let mut trial = Spread { counts: spread.counts.clone(), ..*spread };
+        for _ in 0..unplaced {
+            let chosen = self.place_instance(&mut trial, instance, Some(node));
+            if chosen == Some(node) {
+                spread.counts[node.0] += 1;
+                return Stay::Kept;
             }
-            return false;
+            for (part, scores, note_count, next_role) in &saved {
+                self.release(*part);
+                let part = &mut self[*part];
+                (part.stage, part.scores, part.next_role) = (Stage::Unassigned, scores.clone(), *next_role);
+                part.notes.truncate(*note_count);
+            }
+            if chosen.is_none() {
+                return Stay::Impossible;
+            }
         }
-        spread.counts[node.0] += 1;
-        true
+        Stay::Outbid
     }
 
-    fn inherit_colocations(&mut self, spread: &Spread, instance: ResourceId) {
-        for link in self[spread.clone].primaries.clone() {
-            let Colocation { score, .. } = self.colocations[link];
-            if spread.has_choice || score < Score::ZERO || score == Score::INFINITY {
-                self.add_primary(instance, link);
-            }
-        }
-        for link in self[spread.clone].dependents.clone() {
-            let Colocation { score, .. } = self.colocations[link];
-            if (spread.has_choice || score < Score::ZERO) && self.has_influence(link, instance) {
-                self.add_dependent(instance, link);
-            }
-        }
+    fn place_instance(
+        &mut self,
+        spread: &mut Spread,
+        instance: ResourceId,
+        preferred: Option<NodeId>,
+    ) -> Option<NodeId> {
+        self.ban_unsuitable_nodes(spread, instance);
+        self.assign(instance, preferred).inspect(|node| spread.counts[node.0] += 1)
     }
 
     fn ban_unsuitable_nodes(&mut self, spread: &Spread, instance: ResourceId) {

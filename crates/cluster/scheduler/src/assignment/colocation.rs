@@ -1,80 +1,11 @@
 //! How a dependent follows a primary that has been assigned.
 
-use std::cmp::Reverse;
-
-use cluster_model::{CloneSet, ConstraintSide, Role, Score};
+use cluster_model::{CloneSet, Role, Score};
 
 use super::Assigner;
-use crate::cluster::{Cause, Cluster, Colocation, Kind, NodeId, Note, Resource, ResourceId, Scores, Stage};
+use crate::cluster::{Cause, Cluster, Colocation, Kind, NodeId, Note, ResourceId, Scores, Stage};
 
 impl<'a> Assigner<'_, 'a> {
-    /// Tells each resource its colocations, the most important first.
-    pub(super) fn link_colocations(&mut self) {
-        let role = |side: &ConstraintSide| side.role.filter(|&role| role != Role::Started);
-        for own in self.configuration.colocations.iter().filter(|own| own.score != Score::ZERO) {
-            if let Some((dependent, primary)) =
-                self.find(&own.dependent.resource).zip(self.find(&own.primary.resource))
-            {
-                self.colocations.push(Colocation {
-                    id: Some(&own.id),
-                    dependent,
-                    primary,
-                    dependent_role: role(&own.dependent),
-                    primary_role: role(&own.primary),
-                    score: own.score,
-                    attribute: own
-                        .node_attribute
-                        .as_deref()
-                        .filter(|&name| name != "#uname" && name != "#id"),
-                    has_influence: own.has_influence,
-                });
-            }
-        }
-        for resource in self.resource_ids() {
-            self.add_implied_colocations(resource);
-        }
-        for link in 0..self.colocations.len() {
-            let Colocation { dependent, primary, .. } = self.colocations[link];
-            self.add_primary(dependent, link);
-            self.add_dependent(primary, link);
-        }
-    }
-
-    pub(super) fn add_primary(&mut self, resource: ResourceId, link: usize) {
-        let key = |link: usize| importance(&self[self.colocations[link].primary]);
-        let position: usize = self[resource].primaries.partition_point(|&other| key(other) < key(link));
-        self[resource].primaries.insert(position, link);
-    }
-
-    pub(super) fn add_dependent(&mut self, resource: ResourceId, link: usize) {
-        let key = |link: usize| importance(&self[self.colocations[link].dependent]);
-        let position: usize = self[resource].dependents.partition_point(|&other| key(other) < key(link));
-        self[resource].dependents.insert(position, link);
-    }
-
-    fn add_implied_colocations(&mut self, resource: ResourceId) {
-        let implied = |dependent: ResourceId, primary: ResourceId, has_influence: bool| Colocation {
-            id: None,
-            dependent,
-            primary,
-            dependent_role: None,
-            primary_role: None,
-            score: Score::INFINITY,
-            attribute: None,
-            has_influence,
-        };
-        if let Some(container) = self[resource].container.filter(|_| self[resource].is_managed) {
-            self.colocations.push(implied(resource, container, true));
-        }
-        if matches!(self[resource].kind, Kind::Group(group) if group.is_colocated) {
-            for pair in self[resource].children.clone().windows(2) {
-                let critical: Option<&String> = self[pair[1]].options.meta.get("critical");
-                let is_critical: bool = !critical.is_some_and(|value| is_false(value));
-                self.colocations.push(implied(pair[1], pair[0], is_critical));
-            }
-        }
-    }
-
     /// Applies a colocation to a primitive or a clone's instance. `primary` is the colocation's, or a part of it.
     pub(super) fn follow(&mut self, dependent: ResourceId, primary: ResourceId, link: usize) {
         let is_mandatory: bool = self.colocations[link].score == Score::INFINITY;
@@ -120,17 +51,15 @@ impl<'a> Assigner<'_, 'a> {
     /// Whether the roles that the colocation names let it affect the dependent's node.
     pub(super) fn roles_apply(&self, dependent: ResourceId, primary: ResourceId, link: usize) -> bool {
         let colocation: &Colocation<'a> = &self.colocations[link];
-        let is_positive: bool = colocation.score > Score::ZERO;
         [(colocation.dependent_role, dependent), (colocation.primary_role, primary)]
             .into_iter()
-            .all(|(role, resource)| role.is_none() || (role == self[resource].next_role) == is_positive)
+            .all(|(role, resource)| role.is_none() || role == self[resource].next_role)
     }
 
     fn follow_primitive(&mut self, dependent: ResourceId, primary: ResourceId, link: usize) {
         let colocation: Colocation<'a> = self.colocations[link];
         if self.is_placed(dependent) {
-            let is_instance: bool = self[dependent].parent.is_some_and(|parent| self[parent].is_promotable());
-            if is_instance && colocation.dependent_role >= Some(Role::Unpromoted) {
+            if self.root(dependent).is_promotable() && colocation.dependent_role >= Some(Role::Unpromoted) {
                 self.follow_in_role(dependent, primary, link);
             }
             return;
@@ -157,19 +86,26 @@ impl<'a> Assigner<'_, 'a> {
     /// Changes an assigned instance's preference for promotion.
     fn follow_in_role(&mut self, instance: ResourceId, primary: ResourceId, link: usize) {
         let colocation: Colocation<'a> = self.colocations[link];
-        let Some((own, other)) = self[instance].node.zip(self[primary].node) else { return };
+        let Some(own) = self[instance].node else { return };
         let is_for_promoted: bool = colocation.dependent_role == Some(Role::Promoted);
-        if !self.are_alike(colocation.attribute, own, other) {
+        if colocation.primary_role.is_some() && colocation.primary_role != self[primary].next_role {
+            return;
+        }
+        if !self[primary].node.is_some_and(|other| self.are_alike(colocation.attribute, own, other)) {
             if is_for_promoted && colocation.score == Score::INFINITY {
                 self.add_priority(instance, Score::MINUS_INFINITY, Cause::Primary(link));
             }
-        } else if colocation.primary_role.is_none() || colocation.primary_role == self[primary].next_role {
+        } else {
             let score: Score = if is_for_promoted { colocation.score } else { -colocation.score };
             self.add_priority(instance, score, Cause::Primary(link));
         }
     }
 
+    /// What a member of a cloned group gains or loses, its instance does too.
     pub(super) fn add_priority(&mut self, instance: ResourceId, score: Score, cause: Cause<'a>) {
+        if let Some(group) = self[instance].parent.filter(|&parent| self[parent].is_group()) {
+            self[group].priority += score;
+        }
         self[instance].priority += score;
         if let Some(node) = self.location(instance) {
             self.note(instance, Note { node, score, is_for_promotion: true, cause });
@@ -284,16 +220,4 @@ impl Cluster<'_> {
         };
         found.map(|(instance, _)| instance)
     }
-}
-
-/// Higher priorities come first, then promotable clones, clones, groups and primitives.
-fn importance<'r>(resource: &'r Resource<'_>) -> (Reverse<(Score, bool, bool, bool)>, &'r str) {
-    (
-        Reverse((resource.priority, resource.is_promotable(), resource.is_clone(), resource.is_group())),
-        &resource.id,
-    )
-}
-
-fn is_false(value: &str) -> bool {
-    ["false", "off", "no", "n", "0"].iter().any(|word| value.eq_ignore_ascii_case(word))
 }

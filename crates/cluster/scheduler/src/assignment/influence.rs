@@ -28,8 +28,17 @@ pub struct Influence {
     pub excluded: Option<ResourceId>,
 }
 
-enum Step<'a> {
-    Enter { resource: ResourceId, attribute: Option<&'a str>, factor: f32, is_binding: bool },
+/// A resource whose scores are to be added.
+#[derive(Clone, Copy)]
+struct Source {
+    resource: ResourceId,
+    /// The colocation that leads to it.
+    link: usize,
+    factor: f32,
+}
+
+enum Step {
+    Enter { source: Source, is_binding: bool },
     Leave(ResourceId),
 }
 
@@ -47,13 +56,8 @@ impl<'a> Assigner<'_, 'a> {
         link: usize,
         how: Influence,
     ) -> Scores {
-        let colocation: Colocation<'a> = self.colocations[link];
-        let first: Step<'a> = Step::Enter {
-            resource: source,
-            attribute: colocation.attribute,
-            factor: weight(colocation.score),
-            is_binding: how.is_binding,
-        };
+        let source = Source { resource: source, link, factor: weight(self.colocations[link].score) };
+        let first = Step::Enter { source, is_binding: how.is_binding };
         self.walk(scores, vec![first], how.excluded.into_iter().collect(), how)
     }
 
@@ -62,21 +66,18 @@ impl<'a> Assigner<'_, 'a> {
         let how: Influence = Influence { follows_primaries: true, ..Influence::default() };
         let last: Option<ResourceId> =
             self[resource].children.last().copied().filter(|_| self[resource].is_group());
-        let mut scores: Scores = self[last.unwrap_or(resource)].scores.clone();
-        for origin in last.into_iter().chain([resource]) {
-            if self.has_usable_node(&scores) {
-                let mut steps: Vec<Step<'a>> = Vec::new();
-                self.push_neighbours(&mut steps, origin, 1.0, how);
-                scores = self.walk(scores, steps, vec![resource, origin], how);
-            }
+        let origin = last.unwrap_or(resource);
+        let mut steps = Vec::new();
+        if self.has_usable_node(&self[origin].scores) {
+            self.push_neighbours(&mut steps, origin, 1.0, how);
         }
-        scores
+        self.walk(self[origin].scores.clone(), steps, vec![resource, origin], how)
     }
 
     fn walk(
         &mut self,
         mut scores: Scores,
-        mut steps: Vec<Step<'a>>,
+        mut steps: Vec<Step>,
         path: Vec<ResourceId>,
         how: Influence,
     ) -> Scores {
@@ -85,22 +86,21 @@ impl<'a> Assigner<'_, 'a> {
         let mut spared: Vec<NodeId> = Vec::new();
         let mut budget: usize = MAX_STEPS_EACH.min(self.influence_steps);
         while let Some(step) = steps.pop() {
-            let (resource, attribute, factor, is_binding) = match step {
-                Step::Enter { resource, .. } if is_on_path.contains(&resource) => continue,
-                Step::Enter { resource, attribute, factor, is_binding } => {
-                    (resource, attribute, factor, is_binding)
-                }
+            let (source, is_binding) = match step {
+                Step::Enter { source, .. } if is_on_path.contains(&source.resource) => continue,
+                Step::Enter { source, is_binding } => (source, is_binding),
                 Step::Leave(resource) => {
                     is_on_path.remove(&resource);
                     spared.clear();
                     continue;
                 }
             };
+            let resource = source.resource;
             // A group speaks through its first member, on which all others depend.
             let member: Option<ResourceId> =
                 self[resource].children.first().copied().filter(|_| self[resource].is_group());
             if member.is_none() {
-                let (merged, newly_spared) = self.merge(&scores, &spared, resource, attribute, factor, how);
+                let (merged, newly_spared) = self.merge(&scores, &spared, source, how);
                 let is_usable = |(node, score): (NodeId, Score)| {
                     score >= Score::ZERO && self[node].is_available() && !newly_spared.contains(&node)
                 };
@@ -115,31 +115,27 @@ impl<'a> Assigner<'_, 'a> {
             }
             is_on_path.insert(resource);
             steps.push(Step::Leave(resource));
-            if budget > 0 {
+            if let Some(member) = member {
+                steps.push(Step::Enter { source: Source { resource: member, ..source }, is_binding });
+            } else if budget > 0 {
                 let before: usize = steps.len();
-                let last: Option<&ResourceId> =
-                    self[resource].children.last().filter(|_| member.is_some() && !how.follows_primaries);
-                self.push_neighbours(&mut steps, *last.unwrap_or(&resource), factor.signum(), how);
+                self.push_neighbours(&mut steps, resource, source.factor, how);
                 budget = budget.saturating_sub(steps.len() - before);
                 self.influence_steps = self.influence_steps.saturating_sub(steps.len() - before);
             }
-            steps.extend(member.map(|resource| Step::Enter { resource, attribute, factor, is_binding }));
         }
         scores
     }
 
-    fn push_neighbours(&self, steps: &mut Vec<Step<'a>>, resource: ResourceId, sign: f32, how: Influence) {
+    fn push_neighbours(&self, steps: &mut Vec<Step>, resource: ResourceId, factor: f32, how: Influence) {
         let links: &[usize] =
             if how.follows_primaries { &self[resource].primaries } else { &self[resource].dependents };
         for &link in links.iter().rev() {
-            let colocation: &Colocation<'a> = &self.colocations[link];
-            if how.follows_primaries || self.has_influence(link, colocation.primary) {
-                steps.push(Step::Enter {
-                    resource: if how.follows_primaries { colocation.primary } else { colocation.dependent },
-                    attribute: colocation.attribute,
-                    factor: sign * weight(colocation.score),
-                    is_binding: false,
-                });
+            let Colocation { dependent, primary, score, .. } = self.colocations[link];
+            if how.follows_primaries || self.has_influence(link, primary) {
+                let resource = if how.follows_primaries { primary } else { dependent };
+                let source = Source { resource, link, factor: factor * weight(score) };
+                steps.push(Step::Enter { source, is_binding: false });
             }
         }
     }
@@ -148,17 +144,16 @@ impl<'a> Assigner<'_, 'a> {
         &self,
         scores: &Scores,
         spared: &[NodeId],
-        source: ResourceId,
-        attribute: Option<&str>,
-        factor: f32,
+        source: Source,
         how: Influence,
     ) -> (Scores, Vec<NodeId>) {
+        let Source { link, factor, .. } = source;
         let mut merged: Scores = scores.clone();
         let mut spared: Vec<NodeId> = spared.to_vec();
         for (node, own) in scores.iter() {
-            let theirs: Score = self.best_score_near(source, attribute, node);
-            // That an anti-colocated resource cannot run on a node is no reason to go there.
-            if factor < 0.0 && theirs < Score::ZERO || spared.contains(&node) {
+            let theirs: Score = self.best_score_near(source, node);
+            if factor < 0.0 && theirs < Score::ZERO && !self.makes_way(link, theirs) || spared.contains(&node)
+            {
                 continue;
             }
             let sum: Score = own + scale(theirs, factor);
@@ -172,13 +167,34 @@ impl<'a> Assigner<'_, 'a> {
         (merged, spared)
     }
 
-    fn best_score_near(&self, resource: ResourceId, attribute: Option<&str>, node: NodeId) -> Score {
-        let scores: &Scores = &self[resource].scores;
-        let best: Option<Score> = match attribute {
-            None => scores.get(node).filter(|_| self[node].is_available()),
-            Some(_) => (scores.iter())
-                .filter(|&(other, _)| self[other].is_available() && self.are_alike(attribute, node, other))
-                .map(|(_, score)| score)
+    /// That an anti-colocated dependent avoids a node is a reason for the primary to go there only if the dependent
+    /// has a single node left, and if its aversion outweighs the primary's stickiness.
+    fn makes_way(&self, link: usize, aversion: Score) -> bool {
+        let Colocation { dependent, primary, .. } = self.colocations[link];
+        self[primary].options.stickiness.unwrap_or_default() < -aversion
+            && self.has_influence(link, primary)
+            && self[dependent].scores.iter().filter(|&(_, score)| score >= Score::ZERO).count() == 1
+    }
+
+    fn best_score_near(&self, Source { resource, link, .. }: Source, node: NodeId) -> Score {
+        let Colocation { id, dependent, attribute, .. } = self.colocations[link];
+        // Only a group's first member has the group's locations, but they bind a later one that a constraint names.
+        let group = self[resource].parent.filter(|&parent| {
+            id.is_some()
+                && resource == dependent
+                && self[parent].is_group()
+                && self[parent].children[0] != resource
+        });
+        let score = |node: NodeId| {
+            let of_group = group.and_then(|group| self[group].scores.get(node)).unwrap_or_default();
+            self[resource].scores.get(node).filter(|_| self[node].is_available()).map(|own| own + of_group)
+        };
+        let best = match attribute {
+            None => score(node),
+            Some(_) => self
+                .node_ids()
+                .filter(|&other| self.are_alike(attribute, node, other))
+                .filter_map(score)
                 .max(),
         };
         best.unwrap_or(Score::MINUS_INFINITY)
@@ -189,8 +205,8 @@ fn weight(score: Score) -> f32 {
     score.value() as f32 / Score::INFINITY.value() as f32
 }
 
-/// A preference never vanishes by rounding.
+/// A preference never vanishes by rounding. As in Pacemaker, what is left of it has the sign of the colocation.
 fn scale(score: Score, factor: f32) -> Score {
     let exact: f32 = factor * score.value() as f32;
-    Score::new(if exact != 0.0 && exact.abs() < 1.0 { exact.signum() } else { exact.round() } as i64)
+    Score::new(if exact != 0.0 && exact.abs() < 0.5 { factor.signum() } else { exact.round() } as i64)
 }

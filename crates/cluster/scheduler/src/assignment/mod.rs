@@ -8,6 +8,7 @@ mod clone;
 mod colocation;
 mod group;
 mod influence;
+mod links;
 mod locations;
 mod primitive;
 mod promotion;
@@ -47,6 +48,8 @@ pub fn assign(cluster: &mut Cluster<'_>) {
     for root in assigner.roots.clone() {
         assigner.assign(root, None);
     }
+    // The later phases need the instances of a clone in the order of their numbers again.
+    assigner.resources.iter_mut().for_each(|resource| resource.children.sort_unstable());
 }
 
 impl Assigner<'_, '_> {

@@ -15,28 +15,16 @@ impl<'a> Assigner<'_, 'a> {
         resource: ResourceId,
         preferred: Option<NodeId>,
     ) -> Option<NodeId> {
-        for link in self[resource].primaries.clone() {
-            let colocation: Colocation<'a> = self.colocations[link];
-            let is_advisory: bool = colocation.dependent_role == Some(Role::Promoted)
-                || colocation.score < Score::ZERO && !colocation.score.is_infinite();
-            let saved: Option<(Scores, usize)> =
-                is_advisory.then(|| (self[resource].scores.clone(), self[resource].notes.len()));
-            self.assign_primary(colocation.primary);
-            self.follow(resource, colocation.primary, link);
-            if let Some((scores, note_count)) =
-                saved.filter(|_| !self.has_usable_node(&self[resource].scores))
-            {
-                self[resource].scores = scores;
-                self[resource].notes.truncate(note_count);
-            }
-        }
-        for link in self[resource].dependents.clone() {
-            let Colocation { dependent, primary, .. } = self.colocations[link];
-            if self.has_influence(link, primary) {
-                let own: Scores = self[resource].scores.clone();
-                let scores: Scores = self.influenced(own, dependent, link, Influence::default());
-                self.replace_scores(resource, scores, Cause::Dependent(link));
-            }
+        // As many mandatory colocations as possible are met before any optional one counts.
+        for is_mandatory in [true, false] {
+            let of_kind = |links: &[usize]| -> Vec<usize> {
+                let links = links.iter().copied();
+                links.filter(|&link| self.colocations[link].score.is_infinite() == is_mandatory).collect()
+            };
+            let (primaries, dependents) =
+                (of_kind(&self[resource].primaries), of_kind(&self[resource].dependents));
+            primaries.into_iter().for_each(|link| self.follow_primary(resource, link));
+            dependents.into_iter().for_each(|link| self.heed_dependent(resource, link));
         }
         let role: Role = self[resource].role;
         if self[resource].next_role == Some(Role::Stopped) {
@@ -57,6 +45,28 @@ impl<'a> Assigner<'_, 'a> {
             self.settle(resource, self.best_node(resource, preferred.or(roomiest)));
         }
         self[resource].node
+    }
+
+    fn follow_primary(&mut self, resource: ResourceId, link: usize) {
+        let colocation = self.colocations[link];
+        let is_advisory = colocation.dependent_role == Some(Role::Promoted)
+            || colocation.score < Score::ZERO && !colocation.score.is_infinite();
+        let saved = is_advisory.then(|| (self[resource].scores.clone(), self[resource].notes.len()));
+        self.assign_primary(colocation.primary);
+        self.follow(resource, colocation.primary, link);
+        if let Some((scores, note_count)) = saved.filter(|_| !self.has_usable_node(&self[resource].scores)) {
+            self[resource].scores = scores;
+            self[resource].notes.truncate(note_count);
+        }
+    }
+
+    fn heed_dependent(&mut self, resource: ResourceId, link: usize) {
+        let Colocation { dependent, primary, .. } = self.colocations[link];
+        if self.has_influence(link, primary) {
+            let scores =
+                self.influenced(self[resource].scores.clone(), dependent, link, Influence::default());
+            self.replace_scores(resource, scores, Cause::Dependent(link));
+        }
     }
 
     fn best_node(&self, resource: ResourceId, preferred: Option<NodeId>) -> Option<NodeId> {

@@ -9,7 +9,7 @@ use cluster_model::{CloneSet, NoQuorumPolicy, Role, Score};
 
 use super::Assigner;
 use super::influence::Influence;
-use crate::cluster::{Cause, Colocation, NodeId, Note, Resource, ResourceId, Scores, difference};
+use crate::cluster::{Cause, Colocation, NodeId, Note, Resource, ResourceId, difference};
 
 impl<'a> Assigner<'_, 'a> {
     /// Instances are drawn to the nodes on which they could be promoted.
@@ -64,6 +64,7 @@ impl<'a> Assigner<'_, 'a> {
                 (self.cannot_be_demoted(instance), self[instance].promotion_score, self.role(instance));
             (Reverse(claim), self.rank(instance))
         });
+        self[clone].children.clone_from(&instances);
         let is_managed: bool = self[clone].is_managed;
         let mut promoted: Vec<NodeId> = Vec::new();
         for instance in instances {
@@ -121,30 +122,14 @@ impl<'a> Assigner<'_, 'a> {
             let score: Score = self[instance].promotion_score.unwrap_or_default();
             self[clone].scores.add(node, score);
         }
-        let as_dependent = self[clone].primaries.iter().map(|&link| (link, true));
-        let links: Vec<(usize, bool)> =
-            as_dependent.chain(self[clone].dependents.iter().map(|&link| (link, false))).collect();
-        for (link, is_dependent) in links {
-            let colocation: Colocation<'a> = self.colocations[link];
-            let (source, how, cause) = if is_dependent && colocation.dependent_role == Some(Role::Promoted) {
-                let how: Influence =
-                    Influence { is_binding: colocation.score == Score::INFINITY, ..Influence::default() };
-                (colocation.primary, how, Cause::Primary(link))
-            } else if !is_dependent
-                && colocation.primary_role == Some(Role::Promoted)
-                && self.has_influence(link, clone)
-            {
-                (
-                    colocation.dependent,
-                    Influence { spares_nodes: true, ..Influence::default() },
-                    Cause::Dependent(link),
-                )
-            } else {
+        for link in self[clone].dependents.clone() {
+            let Colocation { dependent, primary_role, .. } = self.colocations[link];
+            if primary_role != Some(Role::Promoted) || !self.has_influence(link, clone) {
                 continue;
-            };
-            let before: Scores = self[clone].scores.clone();
-            let after: Scores =
-                self.influenced(before.clone(), source, link, Influence { excluded: Some(clone), ..how });
+            }
+            let how = Influence { spares_nodes: true, excluded: Some(clone), ..Influence::default() };
+            let (before, cause) = (self[clone].scores.clone(), Cause::Dependent(link));
+            let after = self.influenced(before.clone(), dependent, link, how);
             for &(instance, node) in &candidates {
                 if let Some((old, new)) =
                     before.get(node).zip(after.get(node)).filter(|(old, new)| old != new)

@@ -81,9 +81,9 @@ pub struct Resource<'a> {
 
     pub scores: Scores,
     pub notes: Vec<Note<'a>>,
-    /// Indices of the colocations in which it is the dependent.
+    /// Indices of the colocations in which it counts as the dependent.
     pub primaries: Vec<usize>,
-    /// Indices of the colocations in which it is the primary.
+    /// Indices of the colocations in which it counts as the primary.
     pub dependents: Vec<usize>,
     /// The nodes that `resource-discovery=never` excludes from probes.
     pub undiscovered_on: Vec<NodeId>,
@@ -182,8 +182,6 @@ impl<'a> Resource<'a> {
         swap(&mut self.next_role, &mut other.next_role);
         swap(&mut self.scores, &mut other.scores);
         swap(&mut self.notes, &mut other.notes);
-        swap(&mut self.primaries, &mut other.primaries);
-        swap(&mut self.dependents, &mut other.dependents);
     }
 
     pub fn block(&mut self) {

@@ -105,12 +105,12 @@ impl<'a> Plan<'a> {
             self.order((previous, PROMOTE), (member, PROMOTE), Link::REQUIRES_THEN | Link::NEEDS_FIRST);
             self.order((member, DEMOTE), (previous, DEMOTE), Link::SEQUENCE);
         }
-        // An inactive member has no stop that could carry the order of its neighbours.
-        if self.cluster[member].is_active()
-            && !self.cluster[previous].is_active()
-            && let Some(&active) = earlier.iter().rfind(|&&one| self.cluster[one].is_active())
-        {
-            self.order((member, STOP), (active, STOP), Link::SEQUENCE);
+        if self.cluster[member].is_active() && !self.cluster[previous].is_active() {
+            // An inactive member has no stop that could carry the order of its neighbours.
+            self.order((member, STOP), (previous, START), Link::RESTART | Link::NEEDS_FIRST);
+            if let Some(&active) = earlier.iter().rfind(|&&one| self.cluster[one].is_active()) {
+                self.order((member, STOP), (active, STOP), Link::SEQUENCE);
+            }
         }
     }
 

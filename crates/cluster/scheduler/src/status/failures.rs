@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cluster_model::exit_code::{DEGRADED, DEGRADED_PROMOTED, NOT_RUNNING, RUNNING_PROMOTED, SUCCESS};
-use cluster_model::{OnFail, Operation, OperationRecord, Role, Score};
+use cluster_model::{ExecutionStatus, OnFail, Operation, OperationRecord, Role, Score};
 
 use super::Drift;
 use super::records::is_probe;
@@ -188,7 +188,8 @@ impl<'a> Cluster<'a> {
     /// A failure with `on-fail=block` waits for the administrator, so it never expires.
     fn is_blocking_failure(&self, resource: ResourceId, record: &OperationRecord) -> bool {
         let operation: Option<&Operation> = self[resource].operation(&record.action, record.interval_ms);
-        record.expected_code != Some(record.exit_code)
+        record.execution != ExecutionStatus::Pending
+            && record.expected_code != Some(record.exit_code)
             && operation.is_some_and(|operation| operation.on_fail == Some(OnFail::Block))
     }
 }

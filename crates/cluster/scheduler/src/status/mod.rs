@@ -27,6 +27,7 @@ pub fn interpret<'a>(
 ) -> Cluster<'a> {
     let mut cluster: Cluster<'a> =
         Cluster::new(configuration, status, nodes::read(configuration, status), now_s, detail);
+    nodes::apply_pending_timeout(&mut cluster);
     nodes::apply_suicide_policy(&mut cluster);
     for state in &status.nodes {
         let is_own = |node: &NodeId| cluster[*node].status.is_some_and(|own| std::ptr::eq(own, state));

@@ -24,6 +24,23 @@ pub fn apply_suicide_policy(cluster: &mut Cluster<'_>) {
     }
 }
 
+/// Fences the members whose controller has not joined within `node-pending-timeout`.
+pub fn apply_pending_timeout(cluster: &mut Cluster<'_>) {
+    let timeout_s = cluster.configuration.options.node_pending_timeout.as_secs();
+    for node in cluster.node_ids() {
+        let state = cluster[node].status.filter(|state| cluster[node].is_pending && !state.has_controller);
+        let Some(since_s) = state.and_then(|state| state.member_since_s).filter(|_| timeout_s > 0) else {
+            continue;
+        };
+        let deadline_s = since_s.saturating_add_unsigned(timeout_s);
+        cluster.recheck_at(deadline_s);
+        if cluster.now_s >= deadline_s {
+            (cluster[node].is_pending, cluster[node].is_standby) = (false, false);
+            cluster[node].mark_unclean("peer pending timed out on joining the process group");
+        }
+    }
+}
+
 fn read_one<'a>(configuration: &Configuration, status: &'a Status, configured: &'a model::Node) -> Node<'a> {
     let by_name = || status.nodes.iter().find(|state| state.name.eq_ignore_ascii_case(&configured.name));
     let state: Option<&NodeStatus> =
@@ -38,7 +55,7 @@ fn read_one<'a>(configuration: &Configuration, status: &'a Status, configured: &
         attributes: configuration.node_attributes(&configured.name, transient, is_dc),
         is_dc,
         is_ping: configured.is_ping,
-        capacity: (configured.utilization.iter())
+        capacity: (state.into_iter().flat_map(|state| &state.utilization).chain(&configured.utilization))
             .map(|(name, amount)| (name.as_str(), amount.trim().parse().unwrap_or_default()))
             .collect(),
         ..Node::default()

@@ -53,6 +53,9 @@ impl<'c, 'a> Replay<'c, 'a> {
     }
 
     pub fn apply(&mut self, record: &'a OperationRecord) {
+        if record.action == "notify" {
+            return;
+        }
         let is_expired: bool = record.execution != ExecutionStatus::NotInstalled
             && self.cluster.expire(self.resource, self.node, record);
         if is_unprobeable(record) {
@@ -66,7 +69,6 @@ impl<'c, 'a> Replay<'c, 'a> {
         if code != record.exit_code {
             self.list_as_failed(record);
         }
-        let verdict: Verdict = self.judge(record, code);
         if is_expired && Some(code) != record.expected_code {
             if record.interval_ms == 0 {
                 return;
@@ -75,6 +77,7 @@ impl<'c, 'a> Replay<'c, 'a> {
                 return self.expired.push(record);
             }
         }
+        let verdict: Verdict = self.judge(record, code);
         match record.execution {
             ExecutionStatus::Cancelled => {}
             ExecutionStatus::Pending => self.apply_pending(record),

@@ -8,7 +8,7 @@
 //! - `a:start,promote,monitor/7`: its history. A number is an unexpected exit code, which also sets a fail count.
 //!   `monitor` is the last configured one, and `start*` ran with other parameters.
 //! - `name=value`: a transient attribute.
-//! - `LOST`, `NEW` (nothing was probed), `PENDING`, and `MINORITY` (the partition has no quorum).
+//! - `LOST`, `UNSEEN`, `NEW` (nothing was probed), `PENDING`, and `MINORITY` (the partition has no quorum).
 
 use std::path::Path;
 use std::time::Duration;
@@ -50,7 +50,12 @@ impl Cluster {
             has_quorum: !status.contains("MINORITY"),
             has_lost_quorum: status.contains("MINORITY"),
             dc_id: Some("1".to_owned()),
-            nodes: parts.iter().zip(1..).map(|(part, number)| node(&configuration, number, part)).collect(),
+            nodes: parts
+                .iter()
+                .zip(1..)
+                .filter(|(part, _)| !part.contains("UNSEEN"))
+                .map(|(part, number)| node(&configuration, number, part))
+                .collect(),
         };
         Self { configuration, status }
     }

@@ -8,7 +8,7 @@ const MS: &str = "primitive p Stateful op monitor interval=10 op monitor interva
                   clone ms p meta promotable=true";
 const FENCE: &str = "primitive st stonith:fence_dummy";
 
-fn check(base: &str, cases: &[(&str, &str, &str)]) {
+pub fn check(base: &str, cases: &[(&str, &str, &str)]) {
     let mut differences: Vec<String> = Vec::new();
     for (more, status, expected) in cases {
         let actual: String = summary(&Cluster::new(&format!("{base}; {more}"), status).schedule());

@@ -4,5 +4,7 @@ mod cluster;
 mod decisions;
 mod graphs;
 mod limits;
+mod pacemaker_3;
+mod properties;
 mod reasons;
 mod shutdown_locks;

@@ -16,6 +16,7 @@ pub const AGENT: Agent = Agent {
         ("daemon", false, "dlm_controld, or gfs_controld: both are the cluster's own daemon"),
         ("args", false, "Ignored"),
         ("allow_stonith_disabled", false, "Ignored: crm itself requires fencing for shared data"),
+        ("allow_fencing_disabled", false, "Ignored, like allow_stonith_disabled"),
     ],
     start,
     stop,
