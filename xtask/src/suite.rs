@@ -66,6 +66,9 @@ pub struct InteropOptions {
     /// For the `gluster-` suites: test against the GlusterFS packages that are unpacked here
     #[arg(long, value_name = "DIR")]
     gluster: Option<PathBuf>,
+    /// For the suite `scheduler`: compare with the Pacemaker packages that are unpacked here
+    #[arg(long, value_name = "DIR")]
+    pacemaker: Option<PathBuf>,
     /// For the suite `release`: upgrade from this lockstep executable, instead of building each release
     #[arg(long, value_name = "PROGRAM")]
     old: Option<PathBuf>,
@@ -152,6 +155,7 @@ fn scenarios(workspace: &Workspace, name: Option<&str>, options: &InteropOptions
         source,
         original_client,
         gluster,
+        pacemaker,
         seeds,
         from,
         all_nodes,
@@ -174,6 +178,9 @@ fn scenarios(workspace: &Workspace, name: Option<&str>, options: &InteropOptions
     }
     if let Some(packages) = gluster {
         interop.arg("--gluster").arg(packages);
+    }
+    if let Some(packages) = pacemaker {
+        interop.arg("--pacemaker").arg(packages);
     }
     if let Some(source) = source {
         interop.arg("--source").arg(source);

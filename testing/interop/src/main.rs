@@ -37,6 +37,9 @@ struct Cli {
     /// Test against the GlusterFS packages that are unpacked here, for the `gluster-` suites except `gluster-tests`
     #[arg(long, value_name = "DIR")]
     gluster: Option<PathBuf>,
+    /// Compare with the Pacemaker packages that are unpacked here, for `scheduler`
+    #[arg(long, value_name = "DIR")]
+    pacemaker: Option<PathBuf>,
     /// The executable of an earlier release, for `release`
     #[arg(long, value_name = "PROGRAM")]
     old: Option<PathBuf>,
@@ -130,6 +133,7 @@ fn main() -> ExitCode {
         source,
         original_client,
         gluster,
+        pacemaker,
         old,
         write_fixtures,
         seeds,
@@ -141,6 +145,10 @@ fn main() -> ExitCode {
     } = cli;
     if gluster.is_some() && (!suite.name.starts_with("gluster-") || suite.name == "gluster-tests") {
         eprintln!("interop: --gluster is an option of the `gluster-` suites, except `gluster-tests`");
+        return ExitCode::from(2);
+    }
+    if pacemaker.is_some() && suite.name != "scheduler" {
+        eprintln!("interop: --pacemaker is an option of the suite `scheduler`");
         return ExitCode::from(2);
     }
     if all_nodes.is_some() && suite.name != "gfs2-mixed" {
@@ -159,6 +167,7 @@ fn main() -> ExitCode {
         source,
         original_client,
         gluster,
+        pacemaker,
         old,
         write_fixtures,
         seeds,

@@ -103,6 +103,8 @@ pub struct Selection {
     pub original_client: bool,
     /// Unpacked packages of another GlusterFS version, which replace the installed one.
     pub gluster: Option<PathBuf>,
+    /// Unpacked packages of another Pacemaker version, for the suite `scheduler`.
+    pub pacemaker: Option<PathBuf>,
     /// The executable of an earlier release, for the suite `release`.
     pub old: Option<PathBuf>,
     /// The directory to which the suite `release` writes the earlier release's on-disk state, as test
@@ -297,6 +299,7 @@ mod tests {
                 source: None,
                 original_client: false,
                 gluster: None,
+                pacemaker: None,
                 old: None,
                 write_fixtures: None,
                 seeds: None,

@@ -1,12 +1,15 @@
 //! A differential test of the resource scheduler: Lockstep's `crm_simulate` must decide as Pacemaker's does, on CIBs
 //! that are generated from seeds.
 
+mod additions;
 mod cluster;
 mod constraints;
 mod events;
 mod generate;
 mod history;
+mod judge;
 mod known;
+mod placement;
 mod random;
 mod resources;
 mod shrink;
@@ -19,36 +22,53 @@ use anyhow::{Context, ensure};
 use cluster_cib::Element;
 
 use crate::scenario::{self, Need, Scenario, Selection};
+use judge::Judge;
 use simulators::{Difference, Simulators};
 
-const NEEDS: &[Need] = &[Need::Path(simulators::PACEMAKER), Need::Personality("crm_simulate")];
+const OURS: Need = Need::Personality("crm_simulate");
+const BOTH: &[Need] = &[Need::Path(judge::INSTALLED), OURS];
 
 /// Shrinking takes several seconds for each seed, so later differences of a run are saved as they are.
 const SHRUNK_MAX: usize = 10;
 
-/// The context of a scenario is the range of `--seeds` and `--from`.
-const FIXED: &[Scenario<Range<u64>>] = &[
-    Scenario { name: "seeds-0-to-39", quick: true, needs: NEEDS, run: |_| compare(0..40) },
-    Scenario { name: "seeds-40-to-999", quick: false, needs: NEEDS, run: |_| compare(40..1000) },
-];
-const CHOSEN: &[Scenario<Range<u64>>] =
-    &[Scenario { name: "chosen-seeds", quick: true, needs: NEEDS, run: |seeds| compare(seeds.clone()) }];
-
-pub fn run(selection: &Selection) -> anyhow::Result<bool> {
-    let scenarios: &[Scenario<Range<u64>>] = if selection.seeds.is_some() { CHOSEN } else { FIXED };
-    scenario::run(scenarios, selection, || Ok(selection.seeds.clone().unwrap_or_default()))
+/// The options `--seeds` with `--from`, and `--pacemaker`.
+struct Choice {
+    seeds: Range<u64>,
+    packages: Option<PathBuf>,
 }
 
-fn compare(seeds: Range<u64>) -> anyhow::Result<()> {
+pub fn run(selection: &Selection) -> anyhow::Result<bool> {
+    let needs = if selection.pacemaker.is_some() { &[OURS] } else { BOTH };
+    let scenarios: &[Scenario<Choice>] = match selection.seeds {
+        Some(_) => &[Scenario {
+            name: "chosen-seeds",
+            quick: true,
+            needs,
+            run: |own| compare(own.seeds.clone(), own),
+        }],
+        None => &[
+            Scenario { name: "seeds-0-to-39", quick: true, needs, run: |own| compare(0..40, own) },
+            Scenario { name: "seeds-40-to-999", quick: false, needs, run: |own| compare(40..1000, own) },
+        ],
+    };
+    scenario::run(scenarios, selection, || {
+        Ok(Choice {
+            seeds: selection.seeds.clone().unwrap_or_default(),
+            packages: selection.pacemaker.clone(),
+        })
+    })
+}
+
+fn compare(seeds: Range<u64>, choice: &Choice) -> anyhow::Result<()> {
     ensure!(!seeds.is_empty(), "there are no seeds to compare");
-    let simulators: Simulators = Simulators::new()?;
+    let simulators: Simulators = Simulators::new(Judge::new(choice.packages.as_deref())?)?;
     let (mut agreeing, mut unexpected): (u64, Vec<u64>) = (0, Vec::new());
     for seed in seeds.clone() {
         let cib: Element = generate::generate(seed, &simulators).with_context(|| format!("seed {seed}"))?;
         let difference: Difference =
             simulators.compare(&cib, true).with_context(|| format!("seed {seed}"))?;
         agreeing += u64::from(difference.is_empty());
-        match (known::reason(seed), difference.is_empty()) {
+        match (known::reason(seed, simulators.judge()), difference.is_empty()) {
             (None, true) => continue,
             (Some(reason), false) => {
                 println!("    seed {seed} is known to differ: {reason}");

@@ -45,7 +45,7 @@ impl Cluster {
     }
 
     /// Two to four top-level resources, if there are so many, in their order of creation.
-    fn some_resources(&mut self) -> Vec<Resource> {
+    pub fn some_resources(&mut self) -> Vec<Resource> {
         let mut chosen: Vec<Resource> = self.resources.clone();
         let count: usize = self.random.between(2, 4);
         while chosen.len() > count {
@@ -62,7 +62,7 @@ impl Cluster {
         }
     }
 
-    fn role(&mut self, resource: &Resource) -> Option<&'static str> {
+    pub fn role(&mut self, resource: &Resource) -> Option<&'static str> {
         let role: &str =
             self.random.pick(&["Promoted", "Promoted", "Promoted", "Master", "Unpromoted", "Started"]);
         (resource.is_promotable() && self.random.chance(75)).then_some(role)
@@ -183,7 +183,7 @@ impl Cluster {
         colocation
     }
 
-    fn order(&mut self, first: &Resource, then: &Resource) -> Element {
+    pub fn order(&mut self, first: &Resource, then: &Resource) -> Element {
         let mut order: Element = self.element("rsc_order");
         let is_stop: bool = self.random.chance(6);
         // Stops run in the reverse order of starts.

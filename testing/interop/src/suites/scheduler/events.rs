@@ -9,17 +9,17 @@ use super::history::{Instance, Record};
 pub const ONLINE: [&str; 4] = ["true", "online", "member", "member"];
 const DOWN: [&str; 4] = ["false", "offline", "down", "down"];
 
-const ACTIVE: &[&str] = &["start", "promote", "demote", "migrate_from"];
+pub const ACTIVE: &[&str] = &["start", "promote", "demote", "migrate_from"];
 const INACTIVE: &[&str] = &["monitor", "stop"];
 
 /// Pacemaker's `op-status` of an operation that is in progress, and of one that has timed out.
-const PENDING: i32 = -1;
+pub const PENDING: i32 = -1;
 const TIMED_OUT: i32 = 2;
 
 /// Returns `None` if the cluster has nothing that the event could happen to.
-type Event = fn(&mut Cluster) -> Option<()>;
+pub type Event = fn(&mut Cluster) -> Option<()>;
 
-const EVENTS: &[(usize, Event)] = &[
+pub const EVENTS: &[(usize, Event)] = &[
     (8, Cluster::lose_node),
     (3, Cluster::take_node_down),
     (4, Cluster::restart_node),
@@ -43,18 +43,18 @@ const EVENTS: &[(usize, Event)] = &[
 ];
 
 impl Cluster {
-    pub fn disturb(&mut self) {
-        while self.random.weighted(EVENTS)(self).is_none() {}
+    pub fn disturb(&mut self, events: &[(usize, Event)]) {
+        while self.random.weighted(events)(self).is_none() {}
     }
 
     /// An online node other than the coordinator.
-    fn any_peer(&mut self) -> Option<Node> {
+    pub fn any_peer(&mut self) -> Option<Node> {
         let mut peers: Vec<Node> = self.online_nodes();
         peers.retain(|peer| peer.id != self.nodes[0].id);
         self.random.any(&peers)
     }
 
-    fn any_instance(&mut self, last_actions: &[&str]) -> Option<Instance> {
+    pub fn any_instance(&mut self, last_actions: &[&str]) -> Option<Instance> {
         let instances: Vec<Instance> = self.instances_after(last_actions);
         self.random.any(&instances)
     }
@@ -85,7 +85,7 @@ impl Cluster {
         Some(())
     }
 
-    fn restart_node(&mut self) -> Option<()> {
+    pub fn restart_node(&mut self) -> Option<()> {
         let online: Vec<Node> = self.online_nodes();
         let absent: Option<Node> =
             self.nodes.iter().find(|node| online.iter().all(|own| own.id != node.id)).cloned();
@@ -95,7 +95,7 @@ impl Cluster {
         Some(())
     }
 
-    fn mark_node(&mut self) -> Option<()> {
+    pub fn mark_node(&mut self) -> Option<()> {
         let node: Node = self.random.any(&self.online_nodes())?;
         match self.random.weighted(&[(4, "standby"), (2, "maintenance"), (2, "shutdown"), (1, "terminate")]) {
             "shutdown" => self.set_transient(&node, "shutdown", &(NOW_S - 5).to_string()),
@@ -128,14 +128,14 @@ impl Cluster {
         Some(())
     }
 
-    fn change_promotion_scores(&mut self) -> Option<()> {
+    pub fn change_promotion_scores(&mut self) -> Option<()> {
         self.resources.iter().find(|resource| resource.is_promotable())?;
         self.online_nodes().iter().for_each(|node| self.set_promotion_scores(node));
         Some(())
     }
 
     /// `record` with a random kind of failure, at a random time.
-    fn failed(&mut self, record: Record, usual_code: i32) -> Record {
+    pub fn failed(&mut self, record: Record, usual_code: i32) -> Record {
         let (exit_code, execution): (i32, i32) = self.random.weighted(&[
             (10, (usual_code, 0)),
             (3, (GENERIC, 0)),
@@ -162,7 +162,7 @@ impl Cluster {
         Some((instance, self.failed(Record::recurring(monitor), code)))
     }
 
-    fn fail_monitor(&mut self) -> Option<()> {
+    pub fn fail_monitor(&mut self) -> Option<()> {
         let (instance, failure) = self.monitor_failure()?;
         let count: &str = self.random.pick(&["1", "1", "2", "3"]);
         self.record_failure(&instance, failure, count);
@@ -181,7 +181,7 @@ impl Cluster {
     }
 
     /// An instance, and an action that can follow its last one.
-    fn next_action(&mut self) -> Option<(Instance, &'static str)> {
+    pub fn next_action(&mut self) -> Option<(Instance, &'static str)> {
         let (action, last): (&str, &[&str]) = self.random.pick(&[
             ("start", &["start"][..]),
             ("stop", &["start", "demote"]),
@@ -191,7 +191,7 @@ impl Cluster {
         Some((self.any_instance(last)?, action))
     }
 
-    fn fail_action(&mut self) -> Option<()> {
+    pub fn fail_action(&mut self) -> Option<()> {
         let (instance, action) = self.next_action()?;
         let failure: Record = self.failed(Record::success(action), GENERIC);
         let is_fatal: bool =
@@ -223,7 +223,7 @@ impl Cluster {
         Some(())
     }
 
-    fn interrupt_migration(&mut self) -> Option<()> {
+    pub fn interrupt_migration(&mut self) -> Option<()> {
         let source: Instance = self.any_instance(&["start"])?;
         self.definition(&source.id)?.pair("meta_attributes", "allow-migrate")?;
         let is_cloned = |resource: &&Resource| resource.clone.is_some();
@@ -291,7 +291,7 @@ impl Cluster {
         Some(())
     }
 
-    fn change_meta_attribute(&mut self) -> Option<()> {
+    pub fn change_meta_attribute(&mut self) -> Option<()> {
         let resource: Resource = self.random.any(&self.resources)?;
         let mut changes: Vec<(&str, &str)> = vec![("target-role", "Stopped"); 3];
         changes.extend([("is-managed", "false"), ("maintenance", "true")]);

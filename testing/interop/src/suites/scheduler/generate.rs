@@ -3,14 +3,30 @@
 use cluster_cib::Element;
 
 use super::cluster::{Cluster, NOW_S};
-use super::events::ONLINE;
+use super::events::{self, ONLINE};
 use super::simulators::Simulators;
+use super::{additions, placement};
 
 /// The cluster begins empty, with its resources on random nodes, or as Pacemaker has started it. Then up to three
-/// events happen. In some clusters Pacemaker reacts to them, and more events follow.
+/// events happen. In some clusters Pacemaker reacts to them, and more events follow. Pacemaker 3 gets CIBs of its own
+/// version, of which half are about placement alone, and a quarter about what is new since 2.1.5.
 pub fn generate(seed: u64, simulators: &Simulators) -> anyhow::Result<Element> {
     let mut cluster: Cluster = Cluster::new(seed);
-    configure(&mut cluster);
+    let mut kinds = events::EVENTS.to_vec();
+    let is_pacemaker_3 = simulators.judge().is_pacemaker_3();
+    if is_pacemaker_3 {
+        cluster.cib.set("crm_feature_set", "3.20.0");
+        cluster.cib.set("validate-with", "pacemaker-4.0");
+        if seed % 4 == 2 {
+            kinds = additions::EVENTS.to_vec();
+        }
+    }
+    if is_pacemaker_3 && seed % 2 == 1 {
+        cluster.configure_for_placement();
+        kinds = placement::EVENTS.to_vec();
+    } else {
+        configure(&mut cluster);
+    }
     for node in cluster.nodes.clone() {
         cluster.set_membership(&node, ONLINE);
         cluster.set_promotion_scores(&node);
@@ -31,10 +47,10 @@ pub fn generate(seed: u64, simulators: &Simulators) -> anyhow::Result<Element> {
             events = events.max(1);
         }
     }
-    (0..events).for_each(|_| cluster.disturb());
+    (0..events).for_each(|_| cluster.disturb(&kinds));
     if cluster.random.chance(20) {
         run_transition(&mut cluster, simulators)?;
-        (0..cluster.random.between(1, 2)).for_each(|_| cluster.disturb());
+        (0..cluster.random.between(1, 2)).for_each(|_| cluster.disturb(&kinds));
     }
     drop_empty_lists(&mut cluster.cib);
     Ok(cluster.cib)

@@ -26,11 +26,13 @@ pub struct Record {
     /// Pacemaker's `op-status`.
     pub execution: i32,
     pub age_s: i64,
+    /// The number of the transition that asked for it.
+    pub transition: u32,
 }
 
 impl Record {
     pub fn success(action: &'static str) -> Self {
-        Self { action, monitor: None, exit_code: 0, expected_code: 0, execution: 0, age_s: 10 }
+        Self { action, monitor: None, exit_code: 0, expected_code: 0, execution: 0, age_s: 10, transition: 1 }
     }
 
     pub fn probe(exit_code: i32) -> Self {
@@ -230,7 +232,8 @@ fn child_with_id<'a>(parent: &'a mut Element, empty: Element, id: &str) -> &'a m
 
 fn result_element(instance: &Instance, record: Record, call_id: i64) -> Element {
     let Primitive { parameters, can_reload, .. } = &instance.primitive;
-    let key: String = format!("{}:1:{}:{COORDINATOR_UUID}", call_id.max(1), record.expected_code);
+    let key: String =
+        format!("{}:{}:{}:{COORDINATOR_UUID}", call_id.max(1), record.transition, record.expected_code);
     let timeout_ms: u64 = record.monitor.map_or(0, |monitor| monitor.timeout_ms);
     let element: Element = Element::new("lrm_rsc_op")
         .with("id", "")

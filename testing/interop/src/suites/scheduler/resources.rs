@@ -6,6 +6,18 @@ use cluster_model::Attributes;
 use super::cluster::{CloneKind, Cluster, Monitor, Primitive, Resource};
 use super::random::Setting;
 
+/// Whether a resource is a group, is cloned, and is promotable.
+pub type Shape = (bool, bool, bool);
+
+const SHAPES: &[(usize, Shape)] = &[
+    (19, (false, false, false)),
+    (11, (true, false, false)),
+    (8, (false, true, false)),
+    (3, (true, true, false)),
+    (8, (false, true, true)),
+    (1, (true, true, true)),
+];
+
 const ON_FAIL: &[&str] = &["ignore", "block", "stop", "restart", "standby", "fence"];
 
 const ANY_RESOURCE: &[Setting] = &[
@@ -47,14 +59,11 @@ impl Cluster {
     }
 
     pub fn add_resource(&mut self) {
-        let (is_group, is_clone, is_promotable): (bool, bool, bool) = self.random.weighted(&[
-            (19, (false, false, false)),
-            (11, (true, false, false)),
-            (8, (false, true, false)),
-            (3, (true, true, false)),
-            (8, (false, true, true)),
-            (1, (true, true, true)),
-        ]);
+        self.add_resource_of(SHAPES);
+    }
+
+    pub fn add_resource_of(&mut self, shapes: &[(usize, Shape)]) {
+        let (is_group, is_clone, is_promotable) = self.random.weighted(shapes);
         let count: usize = if is_group { self.random.between(2, 4) } else { 1 };
         let (mut members, primitives): (Vec<Element>, Vec<Primitive>) =
             (0..count).map(|_| self.service(is_promotable)).unzip();

@@ -11,17 +11,20 @@ use regex::Regex;
 use tempfile::TempDir;
 
 use super::cluster::NOW;
+use super::judge::Judge;
 use crate::lockstep;
 use crate::subprocess::{self, Finished};
 
-pub const PACEMAKER: &str = "/usr/sbin/crm_simulate";
 const TIME_LIMIT: Duration = Duration::from_secs(60);
 
 pub struct Simulators {
+    judge: Judge,
     directory: TempDir,
-    /// Instance numbers and reasons, which do not count, each with its replacement.
-    insignificant: Vec<(Regex, &'static str)>,
+    insignificant: Insignificant,
 }
+
+/// Instance numbers and reasons, which do not count, each with its replacement.
+struct Insignificant(Vec<(Regex, &'static str)>);
 
 /// The lines of the transition summary that only one of the schedulers has.
 #[derive(Debug, Default)]
@@ -47,26 +50,30 @@ impl fmt::Display for Difference {
 }
 
 impl Simulators {
-    pub fn new() -> anyhow::Result<Self> {
-        let patterns: [(&str, &str); 5] = [
-            (r" '.*'$", ""),
-            (r"\)\s+(due to .*)?\(?blocked\)?$", ") blocked"),
-            (r"\)\s+due to .*$", ")"),
-            (r":\d+\b", ""),
-            (r"[()]", " $0 "),
-        ];
-        let compiled = patterns.into_iter().map(|(pattern, new)| Ok((Regex::new(pattern)?, new)));
-        Ok(Self { directory: tempfile::tempdir()?, insignificant: compiled.collect::<anyhow::Result<_>>()? })
+    pub fn new(judge: Judge) -> anyhow::Result<Self> {
+        let directory = tempfile::tempdir()?;
+        // Pacemaker 3 aborts if its directory of schemas is empty, even if it is to use none.
+        std::fs::write(directory.path().join("pacemaker-4.0.rng"), "")?;
+        Ok(Self { judge, directory, insignificant: Insignificant::new()? })
+    }
+
+    pub fn judge(&self) -> &Judge {
+        &self.judge
     }
 
     /// Fails if Pacemaker refuses the CIB. Loading the schemas takes most of its time, so `validates` is optional.
     pub fn compare(&self, cib: &Element, validates: bool) -> anyhow::Result<Difference> {
         let theirs: Finished = self.pacemaker(cib, validates, &["-R"])?;
+        if theirs.status.is_none() {
+            return Ok(Difference { only_pacemaker: vec!["a crash".to_owned()], ..Difference::default() });
+        }
         ensure!(theirs.status == Some(0), "Pacemaker refuses the CIB: {}", theirs.stderr);
-        let mut difference: Difference =
-            Difference { only_pacemaker: self.decisions(&theirs.stdout), ..Difference::default() };
+        let mut difference: Difference = Difference {
+            only_pacemaker: self.insignificant.decisions(&theirs.stdout),
+            ..Difference::default()
+        };
         let ours: Finished = self.run(lockstep::personality("crm_simulate").arg("-S"), cib)?;
-        for line in self.decisions(&ours.stdout) {
+        for line in self.insignificant.decisions(&ours.stdout) {
             match difference.only_pacemaker.iter().position(|theirs| *theirs == line) {
                 Some(position) => drop(difference.only_pacemaker.remove(position)),
                 None => difference.only_lockstep.push(line),
@@ -91,7 +98,7 @@ impl Simulators {
     }
 
     fn pacemaker(&self, cib: &Element, validates: bool, arguments: &[&str]) -> anyhow::Result<Finished> {
-        let mut command: Command = Command::new(PACEMAKER);
+        let mut command: Command = self.judge.command();
         command.args(arguments);
         if validates {
             return self.run(&mut command, cib);
@@ -111,6 +118,20 @@ impl Simulators {
             .env("CIB_shadow_dir", self.directory.path());
         subprocess::finish(command.args(["-t", NOW, "-x"]).arg(file), TIME_LIMIT)
     }
+}
+
+impl Insignificant {
+    fn new() -> anyhow::Result<Self> {
+        let patterns: [(&str, &str); 5] = [
+            (r" '.*'$", ""),
+            (r"\)\s+(due to .*)?\(?blocked\)?$", ") blocked"),
+            (r"\)\s+due to .*$", ")"),
+            (r":\d+\b", ""),
+            (r"[()]", " $0 "),
+        ];
+        let compiled = patterns.into_iter().map(|(pattern, new)| Ok((Regex::new(pattern)?, new)));
+        Ok(Self(compiled.collect::<anyhow::Result<_>>()?))
+    }
 
     fn decisions(&self, output: &str) -> Vec<String> {
         let after: &str = output.split_once("Transition Summary:").map_or("", |(_, after)| after);
@@ -122,7 +143,7 @@ impl Simulators {
         let normalise = |line: &str| {
             let replace =
                 |line: String, (pattern, new): &(Regex, &str)| pattern.replace_all(&line, *new).into_owned();
-            let line: String = self.insignificant.iter().fold(line.to_owned(), replace);
+            let line: String = self.0.iter().fold(line.to_owned(), replace);
             line.split_whitespace().collect::<Vec<&str>>().join(" ")
         };
         lines.map(normalise).collect()
@@ -136,7 +157,7 @@ mod tests {
         let output: &str = "Transition Summary:\n  * Fence (reboot) b 'peer is gone'\n  * Stop  db:1  ( Promoted b )  due to \
                             node availability\n  * Start ip (a)  due to unrunnable db start (blocked)\n\nNext:\n  * other\n";
         assert_eq!(
-            super::Simulators::new().unwrap().decisions(output),
+            super::Insignificant::new().unwrap().decisions(output),
             ["Fence ( reboot ) b", "Stop db ( Promoted b )", "Start ip ( a ) blocked"]
         );
     }
