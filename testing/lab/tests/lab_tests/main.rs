@@ -4,6 +4,7 @@ mod cib;
 mod cluster;
 mod cluster_alerts;
 mod cluster_changes;
+mod cluster_properties;
 mod cluster_sbd;
 mod cluster_settings;
 mod cluster_stop;

@@ -38,6 +38,7 @@ const SCHEDULED: &[(&str, [&str; 2], &str, &str)] = &[
 ];
 
 const CONTROLLER: &str = "crates/cluster/controller/tests/controller/properties.rs";
+const DAEMON: &str = "testing/lab/tests/lab_tests/cluster_properties.rs";
 const LOCKS: &str = "crates/cluster/scheduler/tests/scheduler/shutdown_locks.rs";
 
 /// Further properties, each with the file and the name of its test.
@@ -47,10 +48,10 @@ const TESTED_ELSEWHERE: &[(&str, &str, &str)] = &[
     ("migration-limit", CONTROLLER, "the_migration_limit_bounds_the_migrations_in_progress"),
     ("cluster-recheck-interval", CONTROLLER, "an_idle_controller_schedules_again_after_the_recheck_interval"),
     ("shutdown-lock-limit", LOCKS, "a_lock_holds_until_its_limit_or_a_start"),
+    ("stonith-timeout fencing-timeout", DAEMON, "a_fence_agent_gets_as_long_as_the_timeout_allows"),
+    ("dc-deadtime", DAEMON, "an_unseen_node_is_fenced_after_the_dead_time"),
+    ("accepts-data-loss", DAEMON, "two_primaries_without_fencing_need_the_acceptance_of_data_loss"),
 ];
-
-/// Only the daemon acts on these, and no test compares two of their values.
-const UNTESTED: &str = "stonith-timeout fencing-timeout dc-deadtime accepts-data-loss";
 
 #[test]
 fn the_value_of_each_property_changes_the_transition() {
@@ -79,7 +80,7 @@ fn every_implemented_property_has_a_row() {
     let implemented =
         table::rows().filter(|row| row.scope() == Scope::Property && row.support() == Support::Implemented);
     assert_eq!(
-        BTreeSet::from_iter(tested.chain([UNTESTED]).flat_map(|names| names.split(' '))),
+        BTreeSet::from_iter(tested.flat_map(|names| names.split(' '))),
         BTreeSet::from_iter(implemented.flat_map(Row::names))
     );
 }
