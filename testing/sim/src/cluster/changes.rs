@@ -1,11 +1,12 @@
-//! Runs in which the machines' settings, or the votes that count, change while faults occur.
+//! Runs in which the machines' settings, the votes that count or the daemons change while faults occur.
 
 use std::time::Duration;
 
-use cluster_engine::{Config, Event};
-use cluster_format::TieBreaker;
+use cluster_engine::{Config, Event, Membership};
+use cluster_format::{TieBreaker, WITNESS};
 
-use super::faults::{cut_one_link, cut_one_way, packet_loss, partition, pause, random_machine};
+use super::faults::{cut_one_link, cut_one_way, packet_loss, partition, pause, power_cut, random_machine};
+use super::node::Daemon;
 use super::scenario::{self, STEPS, Step};
 use super::world::{World, WorldEvent};
 use crate::world::S;
@@ -22,7 +23,8 @@ pub fn run(world: &mut World<()>) {
     world.config.rule.tie_breaker = tie_breaker.filter(|_| !has_witness);
     let kind = world.rng.below(3);
     if kind == 0 {
-        return scenario::run(world, &[&STEPS[..], &[change_token as Step; 6]].concat());
+        scenario::run(world, &[&STEPS[..], &[change_token as Step; 4], &[upgrade as Step; 4]].concat());
+        return lose_nodes(world);
     }
     world.fencing_ns = None;
     if kind == 1 && !has_witness && !world.config.rule.is_pair() {
@@ -35,6 +37,70 @@ pub fn run(world: &mut World<()>) {
         world,
         &[&NETWORK_FAULTS[..], &[change_token, change_votes, change_votes, change_votes]].concat(),
     );
+}
+
+/// Replaces a daemon by its successor, which takes up to three tokens to start.
+fn upgrade(world: &mut World<()>) {
+    let (at, token) = (random_machine(world), world.config.token.as_nanos() as u64);
+    world.run_for(world.pause_left(at).unwrap_or_default());
+    world.drive_node(at, Event::Pause(true));
+    world.run_for(token / 2);
+    let machine = &world.machines[at];
+    let Some(checkpoint) = machine.node().and_then(|node| node.checkpoint(machine.now())) else {
+        return world.drive_node(at, Event::Pause(false));
+    };
+    let gap = world.rng.within(1, 3 * token);
+    world.pause(at, gap + 1);
+    if world.rng.chance(30) {
+        power_cut(world);
+    }
+    world.run_for(gap);
+    world.trace(|| format!("{at} is upgraded"));
+    let machine = &mut world.machines[at];
+    if machine.node().is_some_and(|node| node.me() == checkpoint.own.from) {
+        let config = machine.config.as_ref().unwrap_or(&world.config).clone();
+        machine.daemon = Daemon::Node(Box::new(Membership::resume(config, machine.now(), checkpoint)));
+        world.drive_node(at, Event::Timeout);
+    }
+}
+
+/// Turns some nodes off for good, and perhaps restarts the rest. Those must get a write lease if they are a quorum, and
+/// otherwise after the administrator's confirmation. Then all come back.
+fn lose_nodes(world: &mut World<()>) {
+    if world.fault.is_some() {
+        return;
+    }
+    // Machines that were fenced may have a boot pending.
+    world.run_for(20 * S);
+    let (token, restarts) = (world.config.token.as_nanos() as u64, world.rng.chance(50));
+    let survivors: Vec<usize> = world.nodes().filter(|_| world.rng.chance(60)).collect();
+    let Some(&first) = survivors.first() else { return };
+    world.nodes().filter(|at| restarts || !survivors.contains(at)).for_each(|at| world.power_off(at));
+    survivors.iter().for_each(|&at| world.schedule(0, WorldEvent::Boots { at }));
+    let all_write = |world: &mut World<()>| {
+        (0..scenario::SETTLE_TOKENS / 4).any(|_| {
+            world.run_for(4 * token);
+            survivors.iter().all(|at| {
+                world.machines[*at].writes_in().is_some_and(|view| view.members.len() == survivors.len())
+            })
+        })
+    };
+    let waits = restarts && world.config.waits_for_all && survivors.len() < world.nodes().len();
+    let is_quorum =
+        !waits && world.config.rule.is_quorum(survivors.iter().map(|at| *at as u32).chain([WITNESS]));
+    if !is_quorum {
+        world.run_for(4 * token);
+        world.trace(|| format!("{first} is told that the others are off"));
+        world.drive_node(first, Event::OthersOff);
+    }
+    if !all_write(world) {
+        world.fault.get_or_insert(format!(
+            "{survivors:?} are healthy and the others are off, but they may not write"
+        ));
+    }
+    if world.fault.is_none() {
+        scenario::settle(world);
+    }
 }
 
 fn isolate(world: &mut World<()>) {

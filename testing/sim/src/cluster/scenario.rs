@@ -51,7 +51,7 @@ pub fn run(world: &mut World<()>, steps: &[Step]) {
 
 /// How many token timeouts the simulated cluster may take to converge after all faults have ended. Two nodes
 /// that gave up on each other retry after about ten.
-const SETTLE_TOKENS: u64 = 20;
+pub const SETTLE_TOKENS: u64 = 20;
 
 /// Ends all faults: heals the network, disables fencing and boots all machines. Frozen machines resume by
 /// themselves.
@@ -66,7 +66,7 @@ pub fn heal_all<L: Workload>(world: &mut World<L>) {
 
 /// Ends all simulated faults, then checks that all nodes reach one membership view with write leases and stay
 /// in it.
-fn settle(world: &mut World<()>) {
+pub fn settle(world: &mut World<()>) {
     heal_all(world);
     let token = world.config.token.as_nanos() as u64;
     for _ in 0..SETTLE_TOKENS {
