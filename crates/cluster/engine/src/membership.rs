@@ -1,29 +1,24 @@
 //! The membership state machine of one node: which peers it reaches, which view it is in, and whose votes it
 //! holds.
 
+mod changes;
 mod checkpoint;
+mod views;
+mod votes;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_format::{
-    Config, Heartbeat, Member, NodeId, PeerEntry, QuorumRule, Terms, ViewHistory, ViewId, WITNESS,
-    vote_lease_duration,
-};
+use cluster_format::{Config, Heartbeat, Member, NodeId, PeerEntry, ViewHistory, ViewId, WITNESS};
 use units::Instant;
 
-use crate::known_terms::{KnownTerms, Mismatch};
-use crate::partitions::partition_of;
+use crate::known_terms::KnownTerms;
 use crate::vote_leases::VoteLeases;
 pub use checkpoint::Checkpoint;
 
 /// The number of view ids that a node remembers: enough for any that a peer may still mention.
 const KNOWN_VIEWS_MAX: usize = 1000;
-
-/// The number of `consensus` timeouts after which this node again proposes a view with a peer that it had
-/// given up on. Without this retry, two nodes that gave up on each other would never merge.
-const RETRY_CONSENSUS_PERIODS: u32 = 8;
 
 /// How long a node that has announced a pause may be silent, if its token timeout is shorter.
 const PAUSE: Duration = Duration::from_secs(10);
@@ -213,60 +208,8 @@ impl Membership {
         }
     }
 
-    /// Extends the silence after the start, because the previous incarnation had this longer token timeout.
-    pub fn honour_earlier_token(&mut self, now: Instant, token: Duration) {
-        self.silent_until = self.silent_until.max(now + vote_lease_duration(token));
-        (self.next_heartbeat, self.deadline) = (self.silent_until, self.silent_until);
-    }
-
-    /// The rule by which this node counts votes now.
-    pub fn rule(&self) -> &QuorumRule {
-        &self.terms.own().rule
-    }
-
-    /// The longest token timeout of a member. Votes may bind them, or be missing, for that long.
-    pub fn longest_token(&self) -> Duration {
-        self.member_heartbeats().map(pause).fold(self.terms.longest_token(&self.view.members), Duration::max)
-    }
-
-    /// The members, and the former members that may still be running, whose settings differ from this node's.
-    pub fn differing_nodes(&self) -> impl Iterator<Item = (NodeId, &Terms)> {
-        self.terms.differing()
-    }
-
-    /// Why a node whose heartbeats arrive is kept out of the view, if that is for its settings.
-    pub fn mismatch(&self, now: Instant, node: NodeId) -> Option<Mismatch> {
-        let candidate = &self.peers.get(&node)?.heartbeat;
-        if self.view.members.contains(&candidate.from) {
-            return None;
-        }
-        let members = self.member_heartbeats().map(|it| (it.from.node, self.terms.of(it)));
-        let witness = self.has_vote(now, WITNESS).then_some(WITNESS);
-        let running = self.peers.keys().copied().chain([self.me.node]).chain(witness);
-        self.terms.mismatch(candidate, members.chain([(self.me.node, self.terms.own())]), running)
-    }
-
     fn member_heartbeats(&self) -> impl Iterator<Item = &Heartbeat> {
         self.peers.values().map(|peer| &peer.heartbeat).filter(|it| self.view.members.contains(&it.from))
-    }
-
-    /// Whether the view would go on with a write lease under other settings.
-    pub fn would_keep_lease(&self, now: Instant, config: &Config, keeps_witness: bool) -> bool {
-        let standing = self.rule().standing.clone().filter(|_| config.standing_window.is_some());
-        let witness = (keeps_witness && self.has_vote(now, WITNESS)).then_some(WITNESS);
-        let voters = self.view.members.iter().map(|member| member.node).chain(witness);
-        self.is_sole
-            || self.would_be_sole(now, config)
-            || QuorumRule { standing, ..config.rule.clone() }.is_quorum(voters)
-    }
-
-    /// A node that writes alone may go on beside a partner that is off, or new and so unable to start without it.
-    fn would_be_sole(&self, now: Instant, config: &Config) -> bool {
-        let is_off = |node: &NodeId| self.gone.contains_key(node) || !self.config.rule.lists(*node);
-        self.view.members == [self.me]
-            && self.write_lease.until > now
-            && config.rule.is_pair()
-            && config.rule.votes.keys().all(|node| *node == self.me.node || is_off(node))
     }
 
     /// The current membership view: the set of nodes with which this node forms the cluster.
@@ -415,47 +358,6 @@ impl Membership {
         self.deadline = self.next_change(now);
     }
 
-    fn reconfigure(&mut self, now: Instant, config: Config) {
-        self.is_sole |= self.would_be_sole(now, &config);
-        self.terms.replace_own(config.terms(), config.standing_window.is_some());
-        self.peers.retain(|node, _| config.rule.lists(*node));
-        self.gone.retain(|node, _| config.rule.lists(*node));
-        // Their holders would count the votes given so far by the new token timeout.
-        self.peers.values_mut().for_each(|peer| peer.granted_ns = None);
-        (self.config, self.witness_token) = (config, None);
-    }
-
-    fn learn_terms(&mut self) {
-        for Peer { heartbeat, .. } in self.peers.values() {
-            if self.view.members.contains(&heartbeat.from) && !self.is_gone(heartbeat.from) {
-                self.terms.remember(heartbeat);
-                let standing = heartbeat.terms.as_ref().and_then(|terms| terms.rule.standing.as_ref());
-                standing
-                    .filter(|_| self.config.standing_window.is_some())
-                    .into_iter()
-                    .for_each(|it| self.terms.stand(it));
-            }
-        }
-    }
-
-    /// Applies Corosync's `last_man_standing` option.
-    fn follow_standing(&mut self, now: Instant) {
-        let has_lease = self.write_lease.view == self.view.id && self.write_lease.until > now;
-        if let Some((window, since)) =
-            self.config.standing_window.zip(self.agreed_since).filter(|_| has_lease)
-        {
-            self.terms.follow_view(self.view.id.number, &self.view.members, now.since(since) >= window);
-        }
-    }
-
-    /// A vote lasts for its voter's token timeout, so the shortest one sets the pace.
-    pub fn heartbeat_interval(&self) -> Duration {
-        let tokens =
-            self.peers.values().map(|peer| self.terms.of(&peer.heartbeat).token).chain(self.witness_token);
-        let shortest = tokens.fold(self.config.token, Duration::min);
-        self.config.heartbeat_interval.mul_f64(shortest.div_duration_f64(self.config.token))
-    }
-
     /// The next time at which a heartbeat is due, or a peer, consensus wait or vote lease times out.
     fn next_change(&self, now: Instant) -> Instant {
         let silences = self.peers.values().map(|peer| peer.expires_at);
@@ -552,239 +454,6 @@ impl Membership {
             self.known_views.pop_front();
         }
         self.known_views.push_back(view);
-    }
-
-    /// Accepts the vote in a heartbeat from the current view. The vote lasts one token timeout of its voter, counted from
-    /// when this node sent the heartbeat that the vote answers.
-    fn take_vote(&mut self, heartbeat: &Heartbeat) {
-        let granted = heartbeat.entry(self.me).and_then(|entry| entry.granted_ns).map(Instant);
-        if let Some(sent) = granted.filter(|_| heartbeat.view == self.view.id) {
-            let until = self.votes.entry(heartbeat.from.node).or_default();
-            *until = (*until).max(sent + self.terms.of(heartbeat).token);
-        }
-    }
-
-    fn gives_votes(&self, now: Instant) -> bool {
-        self.is_admitted
-            && now >= self.silent_until
-            && !self.hears_other_writer()
-            && self.vote_leases.are_within(now, &self.view.members)
-    }
-
-    /// Chooses the members to propose for the next view: nodes that all reach each other, except those that
-    /// keep proposing views without this node.
-    fn propose_members(&mut self, now: Instant) {
-        let me = self.me;
-        let kept_out: Vec<NodeId> =
-            self.peers.keys().copied().filter(|node| self.mismatch(now, *node).is_some()).collect();
-        for (node, peer) in &mut self.peers {
-            peer.is_kept_out = kept_out.contains(node);
-            let reports = |of: fn(&PeerEntry) -> bool| peer.heartbeat.entry(me).is_some_and(of);
-            let refuses = reports(|entry| entry.is_reachable) && !reports(|entry| entry.is_proposed);
-            peer.refuses_since = (refuses && !peer.is_kept_out).then(|| peer.refuses_since.unwrap_or(now));
-        }
-        let consensus = self.config.consensus;
-        let is_waited_for = |peer: &&Peer| {
-            peer.refuses_since.is_none_or(|since| {
-                let periods = now.since(since).as_nanos() / consensus.as_nanos().max(1);
-                periods.is_multiple_of(u128::from(RETRY_CONSENSUS_PERIODS))
-            })
-        };
-        let waited_for: BTreeMap<Member, &Heartbeat> = self
-            .peers
-            .values()
-            .filter(is_waited_for)
-            .filter(|peer| !peer.is_kept_out && !self.would_split_view(now, peer))
-            .map(|peer| (peer.heartbeat.from, &peer.heartbeat))
-            .collect();
-        let reaches = |a: Member, b: Member| {
-            if a == me {
-                waited_for.contains_key(&b)
-            } else {
-                waited_for[&a].entry(b).is_some_and(|entry| entry.is_reachable)
-            }
-        };
-        let mut all: Vec<Member> = waited_for.keys().copied().chain([me]).collect();
-        all.sort_unstable();
-        // Fast path: every node reaches every other.
-        let is_whole = waited_for
-            .values()
-            .all(|heartbeat| heartbeat.members(|entry| entry.is_reachable).eq(all.iter().copied()));
-        let wanted = if is_whole {
-            all
-        } else {
-            partition_of(me, &all, self.rule(), |a, b| reaches(a, b) && reaches(b, a))
-        };
-        if wanted != self.proposed {
-            // Any view proposed or accepted so far had other members.
-            (self.proposed, self.accepted) = (wanted, None);
-        }
-    }
-
-    /// Whether a newcomer is linked with only some of the members. It must not displace the others while it may yet hear
-    /// them, nor ever from a view that has a write lease.
-    fn would_split_view(&self, now: Instant, peer: &Peer) -> bool {
-        let hears = |listener: &Heartbeat, other: &Heartbeat| {
-            listener.entry(other.from).is_some_and(|entry| entry.is_reachable)
-        };
-        let newcomer = &peer.heartbeat;
-        !self.view.members.contains(&newcomer.from)
-            && (self.write_lease.until > now || now.since(peer.heard_since) < self.config.token)
-            && !self.member_heartbeats().all(|member| hears(member, newcomer) && hears(newcomer, member))
-    }
-
-    /// Whether this node has just started, and hears a node that has written in a view without it. That one may be going on
-    /// without a quorum, or by another rule.
-    fn hears_other_writer(&self) -> bool {
-        let peers = self.peers.values().map(|peer| (peer.heartbeat.from, peer.heartbeat.has_written()));
-        let mut all =
-            peers.chain(self.overheard.values().map(|(from, has_written, _)| (*from, *has_written)));
-        self.write_lease == WriteLease::default()
-            && all.any(|(from, has_written)| has_written && !self.view.members.contains(&from))
-    }
-
-    /// The latest heartbeats of the other nodes that this node proposes as members of the next view.
-    fn proposed_peers(&self) -> impl Iterator<Item = &Heartbeat> {
-        let others = self.proposed.iter().filter(|member| **member != self.me);
-        others.filter_map(|member| self.peers.get(&member.node)).map(|peer| &peer.heartbeat)
-    }
-
-    /// Negotiates a new membership view: the node with the lowest id proposes a view id, all nodes accept it,
-    /// and then each installs the view.
-    fn negotiate_view(&mut self, now: Instant, out: &mut Vec<Action>) {
-        let (view, wanted) = (self.view.id, &self.proposed);
-        let is_in = |heartbeat: &Heartbeat, view| heartbeat.view == view || heartbeat.accepted == Some(view);
-        let is_renamed = |heartbeat: &Heartbeat| {
-            heartbeat.from == wanted[0] && heartbeat.accepted.is_some_and(|id| id.number > view.number)
-        };
-        let is_settled = !self.needs_new_view && !self.proposed_peers().any(is_renamed);
-        if is_settled
-            && self.view.members == *wanted
-            && self.proposed_peers().all(|heartbeat| is_in(heartbeat, view))
-        {
-            self.accepted = None;
-            return;
-        }
-        let agrees =
-            |heartbeat: &Heartbeat| heartbeat.members(|entry| entry.is_proposed).eq(wanted.iter().copied());
-        if wanted[0] != self.me {
-            let first = self.proposed_peers().find(|heartbeat| heartbeat.from == wanted[0]);
-            let Some(first) = first.filter(|first| agrees(first)) else {
-                self.accepted = None;
-                return;
-            };
-            if self.accepted == Some(first.view) {
-                let id = first.view;
-                return self.install(now, id, out);
-            }
-            let is_new = |id: &ViewId| id.coordinator == first.from && id.number > view.number;
-            self.accepted = first.accepted.filter(is_new);
-            return;
-        }
-        if !self.proposed_peers().all(agrees) {
-            self.accepted = None;
-            return;
-        }
-        let highest = self
-            .proposed_peers()
-            .map(|heartbeat| heartbeat.view.number)
-            .max()
-            .unwrap_or_default()
-            .max(view.number);
-        let proposed = self.accepted.filter(|id| id.coordinator == self.me && id.number > highest);
-        let proposed = proposed.unwrap_or_else(|| {
-            // Never reuse an id for two views.
-            self.highest_view_number = self.highest_view_number.max(highest) + 1;
-            ViewId { number: self.highest_view_number, coordinator: self.me }
-        });
-        self.accepted = Some(proposed);
-        if self.proposed_peers().all(|heartbeat| heartbeat.accepted == Some(proposed)) {
-            self.install(now, proposed, out);
-        }
-    }
-
-    fn install(&mut self, now: Instant, id: ViewId, out: &mut Vec<Action>) {
-        (self.accepted, self.needs_new_view, self.agreed_since) = (None, false, None);
-        // Writes in the view being installed are no eviction, because it includes this node.
-        let write_views = self
-            .proposed_peers()
-            .flat_map(|heartbeat| heartbeat.write_history.views())
-            .filter(|view| *view != id);
-        let write_views: Vec<ViewId> = write_views.collect();
-        self.learn_write_views(now, write_views);
-        self.remember_view(id);
-        self.is_sole &= self.view.members.iter().all(|member| self.proposed.contains(member));
-        self.view = View { id, members: self.proposed.clone() };
-        self.votes.clear();
-        for peer in self.peers.values_mut() {
-            peer.granted_ns = None;
-        }
-        for member in &self.view.members {
-            self.gone.remove(&member.node);
-        }
-        let was_evicted = std::mem::take(&mut self.was_evicted);
-        out.push(Action::Install { view: self.view.clone(), was_evicted });
-    }
-
-    /// Applies Corosync's `wait_for_all` option. After a restart, this node may vote for quorum once its
-    /// membership view contains all nodes. It may also vote if some peers in the view may already vote and
-    /// have voted only for nodes in the view. Only then is it certain that no node known before the restart
-    /// still writes in another view.
-    ///
-    /// Without the option, one of two nodes first gives its peer the time to answer, because it may then fence it.
-    fn admit(&mut self, now: Instant) {
-        let has_waited = !self.config.waits_for_all
-            && self.peers.is_empty()
-            && self.overheard.is_empty()
-            && now >= self.silent_until + self.config.token * 2;
-        let is_complete = self.view.members.len() == self.config.rule.votes.len();
-        let here = || self.proposed_peers().filter(|heartbeat| heartbeat.view == self.view.id);
-        let is_let_in = here().any(|heartbeat| heartbeat.is_admitted)
-            && here().filter(|heartbeat| heartbeat.is_admitted).all(|heartbeat| heartbeat.is_unbound);
-        self.is_admitted |= is_complete || is_let_in || has_waited;
-    }
-
-    fn count_votes(&mut self, now: Instant, out: &mut Vec<Action>) {
-        if self.gives_votes(now) {
-            self.votes.insert(self.me.node, now + self.config.token);
-        }
-        let quorum_until = self.quorum_until();
-        self.is_sole &= quorum_until <= now;
-        let until = quorum_until.max(self.alone_until()).max(self.sole_until());
-        let lease = WriteLease { view: self.view.id, until };
-        if until > now && lease != self.write_lease {
-            self.write_lease = lease;
-            self.record_write_view(lease.view);
-            out.push(Action::WriteLease(lease));
-        }
-    }
-
-    /// The time until which this node holds a quorum of votes under every rule that it knows.
-    fn quorum_until(&self) -> Instant {
-        let mut votes: Vec<_> = self.votes.iter().map(|(node, until)| (*until, *node)).collect();
-        votes.sort_unstable_by(|a, b| b.cmp(a));
-        let until = |rule: &QuorumRule| {
-            let count =
-                (1..=votes.len()).find(|count| rule.is_quorum(votes[..*count].iter().map(|(_, node)| *node)));
-            count.map(|count| votes[count - 1].0).unwrap_or_default()
-        };
-        self.terms.rules().map(|rule| until(&rule)).min().unwrap_or_default()
-    }
-
-    /// The write lease deadline for a node that is alone in a two-node cluster because its peer was fenced or
-    /// left cleanly. Zero in all other cases.
-    fn alone_until(&self) -> Instant {
-        let is_alone = self.is_pair() && self.view.members == [self.me];
-        let other = self.config.rule.votes.keys().find(|node| **node != self.me.node);
-        let is_gone = other.is_some_and(|other| self.gone.contains_key(other));
-        let mine = self.votes.get(&self.me.node).copied();
-        mine.filter(|_| is_alone && is_gone).unwrap_or_default()
-    }
-
-    /// The time until which all members of a sole view vote for this node. Zero in any other view.
-    fn sole_until(&self) -> Instant {
-        let vote = |member: &Member| self.votes.get(&member.node).copied().unwrap_or_default();
-        self.view.members.iter().map(vote).min().filter(|_| self.is_sole).unwrap_or_default()
     }
 
     fn build_heartbeat(&self, now: Instant) -> Heartbeat {

@@ -57,8 +57,8 @@ impl<M> LockSnapshot<M> {
     /// # Errors
     /// If one of them is not open.
     pub unsafe fn claim_sockets(&self) -> io::Result<()> {
-        // SAFETY: the descriptors were inherited, and stay open.
         let claim = |(_, socket): &(u32, RawFd)| {
+            // SAFETY: the descriptors were inherited, and stay open.
             fcntl_setfd(unsafe { BorrowedFd::borrow_raw(*socket) }, FdFlags::CLOEXEC)
         };
         Ok(self.clients.values().try_for_each(claim)?)
