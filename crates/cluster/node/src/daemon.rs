@@ -224,6 +224,7 @@ fn register_status(
     observe::serve(observe::Program::Cluster, "", move || {
         let (mut cluster, name) = (node.report(), |address| node.name_at(address));
         channels.report(&mut cluster, name);
+        resources.report_stop(&mut cluster);
         if let Some(why) = resources.unsaved_cib() {
             cluster.raise_for(&observe::condition::CLUSTER_STATE_UNSAVED, "configuration", why);
         }

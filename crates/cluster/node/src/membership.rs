@@ -11,7 +11,7 @@ pub enum MembershipBackend {
     /// Lockstep's heartbeat protocol, with vote leases.
     Builtin(Box<Membership>),
     /// Membership and quorum from a local Corosync.
-    Corosync(corosync::Membership),
+    Corosync(Box<corosync::Membership>),
 }
 
 impl MembershipBackend {

@@ -166,7 +166,7 @@ impl Node {
         let (id, links) = Links::open(&settings, Arc::clone(&codec), !has_corosync)?;
         let backend = if has_corosync {
             let me = Member { node: id, incarnation: std::process::id().into() };
-            MembershipBackend::Corosync(engine::Membership::new(settings.config(), me))
+            MembershipBackend::Corosync(Box::new(engine::Membership::new(settings.config(), me)))
         } else {
             let mut own = Membership::new(settings.config(), id, new_incarnation(), now(), last_write_view);
             own.honour_earlier_token(now(), tokens.earlier());

@@ -156,6 +156,9 @@ codes! {
     CLUSTER_WAITING_FOR_NODE: Critical "cluster-waiting-for-node"
         "A member cannot save the membership while a lost node is not fenced. No resource is recovered meanwhile."
         "Run `lockstep status` on {item}.";
+    CLUSTER_STOP_WAITING: Warning "cluster-stop-waiting"
+        "The cluster daemon was told to stop, and stays a member until a shared GFS2 or a lockspace is no longer in use."
+        "End its users. `{release_command}` does that without asking.";
     WITNESS_NODE_SILENT: Warning "witness-node-silent"
         "The witness receives no heartbeats from a configured node."
         "Check the network to {item}, and run `lockstep status` there.";

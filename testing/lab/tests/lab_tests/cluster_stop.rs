@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use testing_lab::{TestLab, can_run, cluster};
 
+use crate::cluster_waits::advised_command;
+
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 const NODES: [(&str, &str); 2] = [("a", "10.1.0.2"), ("b", "10.1.0.3")];
@@ -116,10 +118,11 @@ fn gfs2_is_unmounted_before_the_node_leaves() {
         "b",
         "kill $(systemctl show --value -p MainPID corosync); sleep 0.5; echo busy >> /shared/file",
     );
+    let advised = advised_command(&lab, "b", "cluster-stop-waiting", "in use: /shared");
     lab.inside_with_timeout(
         TIMEOUT,
         "b",
-        "pkill -fx 'sleep 600'; systemctl stop corosync; ! mountpoint -q /shared",
+        &format!("{advised}; systemctl stop corosync; ! mountpoint -q /shared"),
     );
     has_left("busy");
 

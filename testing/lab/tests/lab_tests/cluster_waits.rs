@@ -9,7 +9,7 @@ pub const TIMEOUT: Duration = Duration::from_secs(60);
 pub const NODES: [(&str, &str); 3] = [("a", "10.1.0.2"), ("b", "10.1.0.3"), ("c", "10.1.0.4")];
 
 /// Active while /run/db exists.
-const AGENT: &str = "#!/bin/sh\ncase $1 in start) touch /run/db;; stop) rm -f /run/db;; monitor) test -e /run/db || exit 7;; esac";
+const AGENT: &str = "#!/bin/sh\ncase $1 in start) touch /run/db;; stop) test ! -e /run/stuck && rm -f /run/db;; monitor) test -e /run/db || exit 7;; esac";
 
 /// Turns nothing off, and fails while /run/broken exists.
 const FENCE_AGENT: &str =
@@ -183,6 +183,26 @@ fn without_being_heard_a_majority_that_starts_does_not_write_beside_a_sole_node(
     lab.expect_status("a", "sleep 2; corosync-quorumtool -s", 2);
     lab.inside("c", "iptables -D INPUT -p udp -j DROP");
     lab.wait_until(TIMEOUT, "a", "corosync-quorumtool -s && crm_mon -1 | grep -F 'Online: [ a b c ]'");
+}
+
+#[test]
+fn without_a_fence_device_a_failed_stop_and_a_lost_node_wait_for_the_advised_command() {
+    if !can_run("without_a_fence_device_a_failed_stop_and_a_lost_node_wait_for_the_advised_command") {
+        return;
+    }
+    let lab = start("unfenced", 3, "c", "location second db 50: a");
+    lab.inside("c", "touch /run/stuck; crm node standby c");
+    let advised = advised_command(&lab, "a", "resource-blocked", "");
+    lab.inside("c", "rm /run/stuck /run/db");
+    lab.inside("a", &format!("! {RUNS} && {advised}"));
+    lab.wait_until(TIMEOUT, "a", RUNS);
+    lab.inside("a", "crm node online c");
+    lab.wait_until(TIMEOUT, "c", RUNS);
+
+    kill(&lab, "c");
+    let advised = advised_command(&lab, "a", "cluster-node-unclean", "c .nodeid 3. may still run");
+    lab.inside("a", &format!("! {RUNS} && {advised}"));
+    lab.wait_until(TIMEOUT, "a", RUNS);
 }
 
 #[test]

@@ -10,6 +10,7 @@ use cluster_controller::Extent;
 use cluster_manager_api::{Condition, Level, Report};
 use cluster_model::{Call, Definition};
 use control::readiness;
+use observe::{Subject, condition};
 
 use super::unmounting::Dependents;
 use super::{ResourceService, State};
@@ -146,6 +147,21 @@ impl ResourceService {
         let managed: Vec<String> = self.state().managed_directories();
         let managed: Vec<&Path> = managed.iter().map(Path::new).collect();
         Dependents::find(&self.dlm.client_pids(), &managed)
+    }
+
+    /// Adds to the cluster's status what keeps the daemon from stopping.
+    pub fn report_stop(&self, cluster: &mut Subject) {
+        let lockspaces = self.dlm.used_lockspaces();
+        let Some(lockspace) = lockspaces.first().filter(|_| !self.state().reported_busy.is_empty()) else {
+            return;
+        };
+        let (busy, command) = match self.dependents().points() {
+            [] => (format!("lockspace {lockspace}"), format!("dlm_tool leave {lockspace}")),
+            // Without -M, fuser would kill the users of the parent file system once the mount is gone.
+            points => (points.join(", "), format!("fuser -kMm {}", points.join(" "))),
+        };
+        cluster.set("release_command", command);
+        cluster.raise(&condition::CLUSTER_STOP_WAITING, format!("not stopping while in use: {busy}"));
     }
 
     fn report_busy(&self, busy: String) {
