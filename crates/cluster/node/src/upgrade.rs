@@ -33,7 +33,7 @@ const FORMAT: u32 = 1;
 /// How long the daemon waits for a calm moment, and a client for the successor.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// Reading the record takes longer than writing it, and both must fit into the pause that the other nodes allow.
+/// Reading the record takes longer than writing it, and both must fit into the pause that the other nodes, and any watchdog, allow.
 const WRITE_TIME_MAX: Duration = Duration::from_secs(2);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -156,12 +156,16 @@ fn attempt(node: &Node, resources: &ResourceService, dlm: &DlmService) -> Result
     resources.freeze(|_, _| ())?;
     node.freeze(drop)?;
     dlm.check_succession()?;
+    let limit = node.watchdog_timeout().map_or(WRITE_TIME_MAX, |timeout| WRITE_TIME_MAX.min(timeout / 5));
     // The locks are taken in the order in which the services call each other.
     let failure = dlm.park(|| {
         resources.freeze(|resources, shutdown_locks| {
             dlm.freeze(|locks| {
                 node.freeze(|node| {
-                    execute(&Record { pid: std::process::id(), node, resources, shutdown_locks, locks })
+                    execute(
+                        &Record { pid: std::process::id(), node, resources, shutdown_locks, locks },
+                        limit,
+                    )
                 })
             })
         })
@@ -171,13 +175,13 @@ fn attempt(node: &Node, resources: &ResourceService, dlm: &DlmService) -> Result
     Err(why.into())
 }
 
-fn execute(record: &Record<&Manager>) -> io::Result<Infallible> {
+fn execute(record: &Record<&Manager>, write_time_max: Duration) -> io::Result<Infallible> {
     let link = std::fs::read_link("/proc/self/exe")?;
     let bytes = link.as_os_str().as_bytes();
     let program = OsStr::from_bytes(bytes.strip_suffix(b" (deleted)").unwrap_or(bytes));
     let began = Instant::now();
     atomic_file::replace(&path(), &serde_json::to_vec(record)?, 0o600, Durability::Unsynced)?;
-    if began.elapsed() > WRITE_TIME_MAX {
+    if began.elapsed() > write_time_max {
         return Err(io::Error::other(
             "saving the locks took too long; unmount GFS2, or try again under less load",
         ));

@@ -252,11 +252,13 @@ impl Watcher {
         state.health.handle(request, boottime());
         let (mut problems, has_devices) = (self.device_problems(&state), !self.settings.devices.is_empty());
         let msgwait_s = self.timeouts.msgwait_s;
+        let grace = seconds(self.timeouts.loop_s) + self.settings.io_timeout;
         let gap = match timeout {
             None => Some("sbd runs without a watchdog, so a node that hangs is not reset".to_owned()),
-            Some(timeout) if has_devices && seconds(msgwait_s) <= timeout => Some(format!(
-                "msgwait ({msgwait_s} s) must be longer than the watchdog's {} s",
-                timeout.as_secs()
+            Some(timeout) if has_devices && seconds(msgwait_s) < timeout + grace => Some(format!(
+                "msgwait ({msgwait_s} s) must be longer than the watchdog's {} s, by the {} s that it takes to notice a hung disk",
+                timeout.as_secs(),
+                grace.as_secs()
             )),
             Some(_) => None,
         };

@@ -150,6 +150,20 @@ fn diskless_a_node_without_a_watchdog_never_counts_as_reset() {
 }
 
 #[test]
+fn diskless_no_node_is_reset_for_want_of_quorum_unless_the_cluster_relies_on_that() {
+    if !can_run("diskless_no_node_is_reset_for_want_of_quorum_unless_the_cluster_relies_on_that") {
+        return;
+    }
+    let lab = prepare("sbd-unused", 2, "SBD_WATCHDOG_TIMEOUT=4");
+    ["a", "b"].into_iter().for_each(|server| start(&lab, server));
+    configure(&lab, "");
+    lab.wait_until(TIMEOUT, "b", RUNS);
+    lab.fault(&["link-down", "b"]);
+    lab.inside("a", &format!("{OUTLAST}; test -s /run/watchdog && lockstep cluster confirm-off b"));
+    lab.wait_until(TIMEOUT, "a", RUNS);
+}
+
+#[test]
 fn disk_a_message_resets_the_lost_node_of_a_pair() {
     if !can_run("disk_a_message_resets_the_lost_node_of_a_pair") {
         return;

@@ -39,6 +39,8 @@ pub enum NodeObstacle {
     FilesChanged,
     #[error("this node has no quorum, or only with the witness")]
     NoQuorum,
+    #[error("the other members need this node's vote, and their watchdogs would not wait")]
+    Needed,
     #[error("the membership is changing, is not saved, or a node is being fenced")]
     Unsettled,
 }
@@ -57,6 +59,8 @@ impl Node {
             || !membership.would_keep_lease(now(), &settings.config(), false)
         {
             Err(NodeObstacle::NoQuorum)
+        } else if self.keeps_others_alive(&state) {
+            Err(NodeObstacle::Needed)
         } else {
             Ok(())
         }

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use cluster_api::fencing::{Action, EventState};
 use cluster_engine::WriteLease;
-use cluster_format::Member;
+use cluster_format::{Member, WITNESS};
 use cluster_sbd::protocol::{self, Report, Request, Status};
 use control::{Client, ControlError};
 use observe::{Subject, condition};
@@ -82,7 +82,10 @@ impl Node {
         let has_had_quorum = lease != WriteLease::default();
         // When the whole cluster stops, the slowest node is the one that loses quorum.
         let is_last = is_stopping && !state.backend.may_fence() && !state.may_be_relied_on();
-        let until = if has_had_quorum && !is_last { lease.until } else { now + self.token() };
+        // A node that merely has the sbd package must not be reset for want of quorum.
+        let is_expected =
+            self.devices().watchdog_of(self.own_name()).is_some() && !state.backend.waits_for_fencing();
+        let is_bound = has_had_quorum && !is_last && (is_expected || self.fencer.promises.of(me).is_some());
         let is_alone_in_pair = state.backend.waits_for_fencing() && state.backend.view().members.len() == 1;
         let is_target = state.fencing.dying.contains_key(&me)
             || state.fencing.history.events().iter().any(|event| {
@@ -91,8 +94,9 @@ impl Node {
                     && event.target == self.name(me)
             });
         let is_quorate = is_lease_valid(state.backend.view(), now, &lease) && !is_alone_in_pair && !is_target;
+        let until = if is_bound || is_quorate { lease.until } else { now + self.token() };
         let report = Report { incarnation: me.incarnation, healthy_until_ns: until.0, is_quorate };
-        (report, has_had_quorum && !is_last && !state.backend.waits_for_fencing())
+        (report, is_bound && is_expected)
     }
 
     /// Every message between fencers carries the sender's promise. This one is known to all releases, and has no effect.
@@ -120,6 +124,19 @@ impl Node {
             }
             std::thread::sleep(INTERVAL_MAX / 4);
         }
+    }
+
+    /// How long this node may be without a report to `sbd watch`, if that would reset it.
+    pub fn watchdog_timeout(&self) -> Option<Duration> {
+        self.state().fencing.sbd.as_ref()?.resets_after
+    }
+
+    /// Whether another member would be reset if this node gave no vote for a while.
+    pub(in crate::node) fn keeps_others_alive(&self, state: &State) -> bool {
+        let others = || state.backend.view().members.iter().filter(|member| member.node != self.id);
+        let witness = state.backend.has_witness(now()).then_some(WITNESS);
+        others().any(|member| self.fencer.promises.of(*member).is_some())
+            && !state.backend.rule().is_quorum(others().map(|member| member.node).chain(witness))
     }
 
     /// Has `sbd watch` reset this node now.

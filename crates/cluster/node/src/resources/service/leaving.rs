@@ -63,9 +63,9 @@ impl ResourceService {
         }
     }
 
-    /// Whether the daemon was told to end.
+    /// Whether the daemon was told to end, or the machine to shut down.
     pub fn is_stopping(&self) -> bool {
-        self.state().is_stopping
+        self.state().is_ending()
     }
 
     fn evacuate(self: &Arc<Self>) {
