@@ -87,6 +87,8 @@ struct Peer {
     heard_since: Instant,
     /// When the peer counts as lost, unless another heartbeat arrives.
     expires_at: Instant,
+    /// When another incarnation is believed. A node that has crashed in a pause is not waited for any longer.
+    replaceable_at: Instant,
     heartbeat: Heartbeat,
     /// The time since which the peer has been proposing a view without this node, although it receives this
     /// node's heartbeats.
@@ -385,10 +387,13 @@ impl Membership {
         let is_known = self.config.rule.lists(from.node) && from.node != self.me.node;
         // A new incarnation stays silent until the old one has timed out, so a heartbeat from another one is
         // a delayed packet.
-        let is_late = self
-            .peers
-            .get(&from.node)
-            .is_some_and(|peer| peer.heartbeat.from != from || peer.heartbeat.sent_ns >= heartbeat.sent_ns);
+        let is_late = self.peers.get(&from.node).is_some_and(|peer| {
+            if peer.heartbeat.from == from {
+                peer.heartbeat.sent_ns >= heartbeat.sent_ns
+            } else {
+                now < peer.replaceable_at
+            }
+        });
         if !is_known || is_late {
             return;
         }
@@ -406,7 +411,7 @@ impl Membership {
             self.peers.remove(&from.node);
             return;
         }
-        let before = self.peers.remove(&from.node);
+        let before = self.peers.remove(&from.node).filter(|before| before.heartbeat.from == from);
         let mut granted_ns = before.as_ref().and_then(|before| before.granted_ns);
         if heartbeat.view == self.view.id && self.gives_votes(now) {
             self.vote_leases.grant(now, from, self.config.vote_lease_duration());
@@ -414,10 +419,19 @@ impl Membership {
         }
         let heard_since = before.as_ref().map_or(now, |before| before.heard_since);
         let refuses_since = before.and_then(|before| before.refuses_since);
-        let expires_at = now + self.config.token.max(self.terms.of(&heartbeat).token).max(pause(&heartbeat));
+        let replaceable_at = now + self.config.token.max(self.terms.of(&heartbeat).token);
+        let expires_at = replaceable_at.max(now + pause(&heartbeat));
         self.peers.insert(
             from.node,
-            Peer { heard_since, expires_at, heartbeat, refuses_since, is_kept_out: false, granted_ns },
+            Peer {
+                heard_since,
+                replaceable_at,
+                expires_at,
+                heartbeat,
+                refuses_since,
+                is_kept_out: false,
+                granted_ns,
+            },
         );
     }
 

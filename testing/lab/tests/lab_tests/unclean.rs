@@ -97,7 +97,7 @@ fn a_lost_coordinator_is_unclean_until_it_is_fenced() {
     lab.inside("b", "crm -w resource move db b; : > /run/calls");
     lab.fault(&["resume", "a"]);
     lab.wait_until(TIMEOUT, "a", "test ! -e /run/db && crm status | grep -q 'Online: . a b c'");
-    lab.inside("b", "test -e /run/db && ! grep stop /run/calls");
+    lab.inside("b", "cat /var/log/cluster; test -e /run/db && ! grep stop /run/calls");
 }
 
 #[test]

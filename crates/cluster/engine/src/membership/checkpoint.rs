@@ -61,6 +61,7 @@ impl Membership {
         let peer = |heartbeat: Heartbeat| {
             let peer = Peer {
                 heard_since: now,
+                replaceable_at: now + token,
                 expires_at: now
                     + heartbeat
                         .terms

@@ -70,9 +70,11 @@ impl Membership {
             listener.entry(other.from).is_some_and(|entry| entry.is_reachable)
         };
         let newcomer = &peer.heartbeat;
+        let hears_me = newcomer.entry(self.me).is_some_and(|entry| entry.is_reachable);
         !self.view.members.contains(&newcomer.from)
             && (self.write_lease.until > now || now.since(peer.heard_since) < self.config.token)
-            && !self.member_heartbeats().all(|member| hears(member, newcomer) && hears(newcomer, member))
+            && !(hears_me
+                && self.member_heartbeats().all(|member| hears(member, newcomer) && hears(newcomer, member)))
     }
 
     /// The latest heartbeats of the other nodes that this node proposes as members of the next view.

@@ -134,13 +134,15 @@ fn a_peer_that_proposes_a_view_without_this_node_is_given_up_after_consensus() {
 }
 
 #[test]
-fn a_newcomer_that_only_one_member_hears_does_not_displace_the_other() {
-    let mut cluster = Cluster::with(config(3), &[2, 3]);
-    assert_eq!(cluster.writers(), [2, 3]);
-    cluster.cuts = vec![(1, 3)];
-    cluster.start(1);
-    assert_eq!(cluster.writers(), [2, 3]);
-    cluster.cuts.clear();
-    cluster.writers();
-    assert_eq!(cluster.writers(), [1, 2, 3]);
+fn a_newcomer_that_is_linked_with_only_one_member_does_not_displace_the_other() {
+    for cut in [(1, 3), (3, 1), (1, 2), (2, 1)] {
+        let mut cluster = Cluster::with(config(3), &[2, 3]);
+        assert_eq!(cluster.writers(), [2, 3]);
+        cluster.cuts = vec![cut];
+        cluster.start(1);
+        assert_eq!(cluster.writers(), [2, 3]);
+        cluster.cuts.clear();
+        cluster.writers();
+        assert_eq!(cluster.writers(), [1, 2, 3]);
+    }
 }
