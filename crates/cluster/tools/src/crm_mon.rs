@@ -31,7 +31,7 @@ pub fn crm_mon(args: Vec<OsString>) -> ExitCode {
     let (line, matches) = refused_options::parse::<CommandLine>(&args);
     line.xml_file.iter().for_each(|path| manager::use_file(path));
     let options: Options = line.options(&matches);
-    let is_once: bool = line.one_shot || line.as_xml || line.simple_status;
+    let is_once = line.one_shot || line.as_xml || line.simple_status;
     if line.daemonize && !is_once {
         return exit_status(background::run(&line, &options, &args).map(|()| 0));
     }

@@ -18,7 +18,7 @@ use rustix::io::Errno;
 pub use claim::{LockTableInUse, claim};
 pub use join::{JoinError, exclude_others, join};
 
-/// Longer than an upgrade of the cluster daemon may take, during which nobody reads or accepts.
+/// Longer than an upgrade of the cluster daemon may take, during which its lock manager neither reads nor accepts.
 const PATIENCE: Duration = Duration::from_secs(15);
 
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(100);

@@ -61,7 +61,7 @@ pub fn run(selection: &Selection) -> anyhow::Result<bool> {
 
 fn compare(seeds: Range<u64>, choice: &Choice) -> anyhow::Result<()> {
     ensure!(!seeds.is_empty(), "there are no seeds to compare");
-    let simulators: Simulators = Simulators::new(Judge::new(choice.packages.as_deref())?)?;
+    let simulators = Simulators::new(Judge::new(choice.packages.as_deref())?)?;
     let (mut agreeing, mut unexpected): (u64, Vec<u64>) = (0, Vec::new());
     for seed in seeds.clone() {
         let cib: Element = generate::generate(seed, &simulators).with_context(|| format!("seed {seed}"))?;

@@ -287,8 +287,7 @@ pub fn find_mut<'a>(element: &'a mut Element, id: &str) -> Option<&'a mut Elemen
 
 /// Like [`find_mut`], and also for templates, tags and alerts.
 pub(super) fn find_object_mut<'a>(element: &'a mut Element, id: &str) -> Option<&'a mut Element> {
-    let is_named: bool =
-        matches!(section_of(&element.name), Some("resources" | "constraints" | "tags" | "alerts"));
+    let is_named = matches!(section_of(&element.name), Some("resources" | "constraints" | "tags" | "alerts"));
     if element.id() == id && (is_named || element.name == "rsc_ticket") {
         return Some(element);
     }

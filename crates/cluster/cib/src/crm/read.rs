@@ -77,7 +77,7 @@ pub fn read_lines(lines: &[Line]) -> Result<Vec<Element>, Diagnostic> {
             return Err(word.error("the text has a terminal's colour codes", "save it without them"));
         }
         let element: Element = statement(words)?;
-        let is_named: bool =
+        let is_named =
             matches!(section_of(&element.name), Some("resources" | "constraints" | "tags" | "alerts"));
         if is_named && !ids.insert(element.id().to_owned()) {
             return Err(words[1]

@@ -55,7 +55,7 @@ fn node(node: &NodeStatus) -> Element {
     );
     let set = |tag: &str, id: String, values: &Attributes| {
         let pairs = values.iter().map(|(name, value)| {
-            let id: String = format!("{id}-{name}").replace(|c| !is_id_character(c), ".");
+            let id = format!("{id}-{name}").replace(|c| !is_id_character(c), ".");
             Element::new("nvpair").with("id", id).with("name", name).with("value", value)
         });
         (!values.is_empty()).then(|| containing(Element::new(tag).with("id", &id), pairs))

@@ -354,7 +354,7 @@ impl Manager {
         self.lockspaces.is_empty() && self.midcomms.is_empty()
     }
 
-    /// The number of locks and resources in all lockspaces, whoever owns them.
+    /// The number of locks and resources in all lockspaces, including those of other nodes.
     pub fn size(&self) -> usize {
         self.lockspaces.values().map(|entry| entry.lockspace.size()).sum()
     }

@@ -2,7 +2,7 @@
 //! with a filtered port. The coordinator would otherwise wait for its report forever.
 //!
 //! Its heartbeats are then ignored, so it is lost like any silent node. That is done only if a quorum remains. Otherwise it is
-//! fenced while it is still a member, so that a fence device that fails costs nobody the write lease.
+//! fenced while it is still a member, so that a fence device that fails costs no member its write lease.
 //!
 //! Nodes that hold a write lease let another one join only after a trial connection.
 

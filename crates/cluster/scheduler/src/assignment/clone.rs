@@ -119,7 +119,7 @@ impl<'a> Assigner<'_, 'a> {
         let available: usize =
             self[clone].scores.iter().filter(|&(node, _)| self[node].is_available()).count();
         let share: usize = max.checked_div(available).unwrap_or_default().max(1);
-        let mut spread: Spread = Spread { clone, node_max: set.node_max, counts: vec![0; self.nodes.len()] };
+        let mut spread = Spread { clone, node_max: set.node_max, counts: vec![0; self.nodes.len()] };
         // A blocked instance cannot leave its node, so no other instance may take its place.
         let is_blocked =
             |&instance: &ResourceId| self.any_in(instance, |part| part.is_blocked && part.is_active());

@@ -36,7 +36,7 @@ pub fn check(system: &System, root: &Root, lacks: impl Fn(&Path) -> bool, report
                 "fencing relies on SBD, but sbd.service is not enabled, so this node would not reset itself";
             report
                 .add(Code::FencingSbd, at, reason)
-                .mend("run `systemctl enable sbd`, and restart the cluster here");
+                .mend("run `systemctl enable sbd`, and restart corosync.service on this node");
         }
         return;
     }
@@ -51,7 +51,9 @@ pub fn check(system: &System, root: &Root, lacks: impl Fn(&Path) -> bool, report
     let needed = settings.watchdog().into_iter().chain(settings.devices.iter().map(PathBuf::as_path));
     for device in needed.filter(|device| lacks(device)) {
         let reason = format!("this host has no {}, which sbd uses", device.display());
-        report.add(Code::HostUnfit, &file, reason).mend("load its driver, or correct its path");
+        report
+            .add(Code::HostUnfit, &file, reason)
+            .mend("load the watchdog's driver, or correct SBD_WATCHDOG_DEV");
     }
     let mut fault = |at: &Location, reason: &str, advice: &str| {
         report.add(Code::FencingSbd, at, reason).mend(advice);

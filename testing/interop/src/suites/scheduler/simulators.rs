@@ -68,7 +68,7 @@ impl Simulators {
             return Ok(Difference { only_pacemaker: vec!["a crash".to_owned()], ..Difference::default() });
         }
         ensure!(theirs.status == Some(0), "Pacemaker refuses the CIB: {}", theirs.stderr);
-        let mut difference: Difference = Difference {
+        let mut difference = Difference {
             only_pacemaker: self.insignificant.decisions(&theirs.stdout),
             ..Difference::default()
         };

@@ -41,7 +41,7 @@ impl Lockspace {
         (own().count(), elsewhere + here)
     }
 
-    /// The number of locks and resources that this node knows, whoever owns them.
+    /// The number of locks and resources that this node knows, including those of other nodes.
     pub fn size(&self) -> usize {
         self.locks.len() + self.rsbs.len()
     }

@@ -61,7 +61,7 @@ impl Node {
 
     /// Answers a member that wants `node` fenced.
     pub(super) fn claim(&self, node: NodeId) -> Claim {
-        let can_fence: bool = self.names().any(|(id, name)| id == node && self.can_fence(&name));
+        let can_fence = self.names().any(|(id, name)| id == node && self.can_fence(&name));
         let mut state = self.state();
         if state.fencing.directed.contains(&node) {
             return Claim::Active;
@@ -97,7 +97,7 @@ impl Loss<'_> {
             }
             is_wanted() && node.state().is_entitled_to_fence(member.node)
         };
-        let mut attempts: Attempts<'_> = Attempts::new(node, &order, member, &proceeds_after);
+        let mut attempts = Attempts::new(node, &order, member, &proceeds_after);
         let mut handicap: Duration = self.handicap();
         while !shutdown.load(Relaxed) && self.continues() {
             let view: ViewId = node.state().backend.view().id;
@@ -149,14 +149,14 @@ impl Loss<'_> {
     fn handicap(&self) -> Duration {
         let (node, has_delays): (&Node, bool) = (self.node, self.node.devices().has_delays());
         let state = node.state();
-        let has_majority: bool = state.backend.view().members.len() * 2 > node.settings().nodes.len();
+        let has_majority = state.backend.view().members.len() * 2 > node.settings().nodes.len();
         let priority = |name: &str| state.fencing.priorities.get(name).copied().unwrap_or_default();
         let priorities = || node.names().map(|(_, name)| priority(&name));
         let delay: Duration = state.options.priority_fencing_delay;
         if !delay.is_zero() && !has_majority && priorities().min() != priorities().max() {
             return if priorities().max() == Some(priority(&self.name)) { delay } else { Duration::ZERO };
         }
-        let yields: bool = state.backend.rule().is_pair() && node.id > self.member.node && !has_delays;
+        let yields = state.backend.rule().is_pair() && node.id > self.member.node && !has_delays;
         if yields { node.token() * 2 } else { Duration::ZERO }
     }
 

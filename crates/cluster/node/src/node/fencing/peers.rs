@@ -103,8 +103,7 @@ impl Node {
         let own: Member =
             self.members().into_iter().find(|member| member.node == self.id).unwrap_or_default();
         let resets_after = self.fencer.promises.of(own);
-        let message: FencerMessage =
-            FencerMessage { from: (own.node, own.incarnation), request, resets_after };
+        let message = FencerMessage { from: (own.node, own.incarnation), request, resets_after };
         let (addresses, channels) = (self.links.addresses_of(peer.node), Arc::clone(&self.fencer.channels));
         let (answer, answered) = channel();
         std::thread::spawn(move || exchange(&addresses, &channels, message).map(|reply| answer.send(reply)));

@@ -66,7 +66,7 @@ impl Node {
                 std::thread::sleep(self.heartbeat_interval().min(INTERVAL_MAX));
             }
         });
-        // Without quorum, nobody may hear that this node leaves, and unmanaged resources go on running.
+        // Without quorum, the other nodes may not hear that this node leaves, and unmanaged resources go on running.
         let is_due =
             self.fencer.promises.of(me).is_some() && self.health(me, true).0.healthy_until_ns <= now().0;
         if !self.is_silent() && !is_due {

@@ -150,7 +150,7 @@ impl Term<'_> {
             for ((resource, _), node) in
                 active.flat_map(|instance| absent.iter().map(move |node| (instance, node)))
             {
-                let (resource, node): (String, String) = (resource.clone(), node.clone());
+                let (resource, node) = (resource.clone(), node.clone());
                 follower.send(&CoordinatorMessage::PeerChanged { resource, node, is_up: false });
             }
         }

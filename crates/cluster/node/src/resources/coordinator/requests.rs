@@ -184,8 +184,7 @@ impl Term<'_> {
         let reading: Reading = cluster_cib::read(cib, &Zoned::now());
         let devices: Devices = Devices::of(&reading.configuration);
         let node: &Node = &self.coordinator.node;
-        let can_fence: bool =
-            node.names().all(|(_, name)| node.has_methods(&name) || devices.can_fence(&name));
+        let can_fence = node.names().all(|(_, name)| node.has_methods(&name) || devices.can_fence(&name));
         reading.needs_fencing && !can_fence && !reading.accepts_data_loss
     }
 
