@@ -21,11 +21,6 @@ impl Clock {
         Self { world, permille }
     }
 
-    /// The clock's speed in thousandths of that of simulated time.
-    pub fn permille(&self) -> u64 {
-        self.permille
-    }
-
     /// Returns the time as this simulated node sees it, including its clock's drift.
     pub fn now(&self) -> Instant {
         Instant(self.world.get() * self.permille / EVEN)

@@ -3,12 +3,11 @@
 
 mod changes;
 pub(crate) mod faults;
-pub(crate) mod load;
-mod network;
+pub(crate) mod network;
 mod node;
 pub mod resources;
-pub(crate) mod scenario;
-pub(crate) mod world;
+mod scenario;
+mod world;
 
 use crate::Outcome;
 use world::World;
@@ -24,7 +23,7 @@ pub(crate) const DRIFT_PERMILLE: u64 = 5;
 pub fn run(seed: u64, tracing: bool) -> Outcome {
     let membership: Outcome = run_with_drift(seed, tracing, DRIFT_PERMILLE);
     let changes =
-        |seed, tracing| run_scenario(World::new(seed, tracing, DRIFT_PERMILLE, &SIZES, |_| ()), changes::run);
+        |seed, tracing| run_scenario(World::new(seed, tracing, DRIFT_PERMILLE, &SIZES), changes::run);
     let parts: [fn(u64, bool) -> Outcome; 2] = [changes, resources::run];
     parts.into_iter().fold(membership, |before, part| {
         if before.fault.is_some() {
@@ -43,12 +42,12 @@ pub fn run(seed: u64, tracing: bool) -> Outcome {
 /// Runs the membership simulation for one seed, with clocks that drift by up to `drift_permille`. This may
 /// exceed the drift that the protocol is designed for.
 pub fn run_with_drift(seed: u64, tracing: bool, drift_permille: u64) -> Outcome {
-    run_scenario(World::new(seed, tracing, drift_permille, &SIZES, |_| ()), |world| {
+    run_scenario(World::new(seed, tracing, drift_permille, &SIZES), |world| {
         scenario::run(world, &scenario::STEPS)
     })
 }
 
-fn run_scenario(mut world: World<()>, scenario: fn(&mut World<()>)) -> Outcome {
+fn run_scenario(mut world: World, scenario: fn(&mut World)) -> Outcome {
     let fault = crate::catch_panic(|| scenario(&mut world)).or(world.fault.take());
     Outcome { fault, trace_hash: world.trace_hash, events: world.events, requests: world.leases_granted }
 }

@@ -1,22 +1,19 @@
-//! Deterministic simulation of a shared file system: the real membership, lock manager and `gfs2-fs`, on a
-//! disk in memory. The file system's threads are tasks of a seeded scheduler.
+//! Deterministic simulation of a shared file system: the real cluster daemon and `gfs2-fs`, on a
+//! disk in memory. Their threads are tasks of a seeded scheduler.
 
 mod audit;
 mod cells;
-mod connection;
-mod coordinator;
-mod daemon;
 mod disk;
 mod fsck;
 mod history;
 mod image;
 mod link;
+mod lock_socket;
 mod locks;
 mod mount;
 mod plan;
 mod processes;
 mod scenario;
-mod shared;
 mod site;
 mod stack;
 mod template;
@@ -24,20 +21,22 @@ mod workload;
 
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 
 use crate::Outcome;
-use crate::cluster::{DRIFT_PERMILLE, world};
+use crate::cluster::DRIFT_PERMILLE;
+use crate::hosts::{self, Layout, Setup};
 use crate::rng::Rng;
-use stack::Stack;
+use stack::{NoAgents, Stack};
 
-type World = world::World<Stack>;
+type World = hosts::World<Stack>;
 
 /// The node counts from which a simulation run draws its cluster size. Small clusters are more likely.
-const SIZES: [u32; 16] = [2, 2, 2, 2, 2, 2, 2, 2, 3, 3, 3, 3, 3, 3, 4, 5];
+const SIZES: [usize; 16] = [2, 2, 2, 2, 2, 2, 2, 2, 3, 3, 3, 3, 3, 3, 4, 5];
 
 /// Makes an occasional simulation run use a large cluster: one seed in `LARGE.0` draws its node count from
 /// `LARGE.1`.
-const LARGE: (u64, [u32; 4]) = (500, [6, 8, 12, 16]);
+const LARGE: (u64, [usize; 4]) = (500, [6, 8, 12, 16]);
 
 /// Runs the simulation for one seed. With `tracing`, it prints every event.
 pub fn run(seed: u64, tracing: bool) -> Outcome {
@@ -60,10 +59,23 @@ pub fn run_and_save_disk(seed: u64, tracing: bool, path: &Path) -> io::Result<Ou
 }
 
 fn simulate(seed: u64, tracing: bool, drift_permille: u64, scenario: fn(&mut World)) -> (Outcome, World) {
-    let build = |machines| Stack::new(machines, Rng::new(seed, 30), tracing);
+    let mut rng = Rng::new(seed, 29);
     let sizes = if seed % LARGE.0 == LARGE.0 - 1 { &LARGE.1[..] } else { &SIZES };
-    let mut world = World::new(seed, tracing, drift_permille, sizes, build);
+    let nodes = rng.pick(sizes);
+    let stack = Stack::new(nodes, Rng::new(seed, 30), tracing);
+    let fencing = rng.pick(&["property stonith-enabled=false", "primitive power stonith:fence_sim"]);
+    let setup = Setup {
+        layout: Layout::draw(nodes, &mut rng),
+        machines: nodes + 1,
+        configuration: fencing.to_owned(),
+        agents: Arc::new(NoAgents),
+        has_watchdogs: false,
+        drift_permille,
+        timing: stack.site.plan.timing,
+    };
+    let mut world = World::new(seed, tracing, setup, stack);
     let fault = crate::catch_panic(|| scenario(&mut world)).or(world.fault.take());
+    world.workload.mounts.drain(..).flatten().for_each(|mount| mount.kill(&world.scheduler));
     let requests: u64 = world.workload.site.progress().calls;
     (Outcome { fault, trace_hash: world.trace_hash, events: world.events, requests }, world)
 }

@@ -1,5 +1,5 @@
-//! Deterministic simulations of Lockstep's distributed parts: a DRBD pair, cluster membership, a shared GFS2
-//! file system and a GlusterFS volume. They run the production code on a simulated clock, network and disks.
+//! Deterministic simulations of Lockstep's distributed parts: a DRBD pair, cluster membership, the cluster
+//! daemon, a shared GFS2 file system and a GlusterFS volume. They run the production code on a simulated clock, network and disks.
 //!
 //! A seed determines everything: sizes, options, latencies, administrative commands and faults. The same seed
 //! always gives the same run.
@@ -8,9 +8,11 @@ mod administrator;
 mod check;
 mod clock;
 pub mod cluster;
+pub mod daemon;
 mod disk;
 pub mod gfs2;
 pub mod gluster;
+mod hosts;
 mod image;
 mod lifecycle;
 mod model;
@@ -22,6 +24,7 @@ mod queue;
 mod rng;
 mod scenario;
 mod settle;
+mod shared;
 mod stamp;
 mod steps;
 mod traffic;

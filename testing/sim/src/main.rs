@@ -42,6 +42,8 @@ enum Engine {
     Drbd,
     /// Membership, write leases and resource management in a cluster of two to seven nodes.
     Cluster,
+    /// The whole cluster daemon on two to six nodes, with its threads, disk, fencer and lock manager.
+    ClusterDaemon,
     /// Simulates a GFS2 file system that is mounted on several nodes, usually two to five.
     Gfs2,
     /// Simulates the mounts, bricks, self-heal daemon and rebalance of a GlusterFS volume.
@@ -55,6 +57,7 @@ impl Engine {
         match self {
             Self::Drbd => "drbd",
             Self::Cluster => "cluster",
+            Self::ClusterDaemon => "cluster-daemon",
             Self::Gfs2 => "gfs2",
             Self::Gluster => "gluster",
             Self::GlusterScripts => "gluster-scripts",
@@ -65,6 +68,7 @@ impl Engine {
         match self {
             Self::Drbd => sim::drbd(seed, tracing),
             Self::Cluster => sim::cluster::run(seed, tracing),
+            Self::ClusterDaemon => sim::daemon::run(seed, tracing),
             Self::Gfs2 => sim::gfs2::run(seed, tracing),
             Self::Gluster => sim::gluster::run(seed, tracing),
             Self::GlusterScripts => sim::gluster::run_generated_script(seed, tracing),

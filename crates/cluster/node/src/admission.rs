@@ -1,84 +1,57 @@
 //! Limits the connections to a service whose callers have not yet shown that they are cluster nodes. Each costs a thread.
 
 use std::collections::BTreeMap;
-use std::io;
-use std::net::{IpAddr, Shutdown, SocketAddr, TcpListener, TcpStream};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::net::IpAddr;
+use std::sync::{Arc, PoisonError};
+
+use threads::{Condvar, Mutex, MutexGuard};
+
+use crate::host::Socket;
 
 const PENDING_MAX: usize = 64;
 
-/// The pause after accept(2) has failed, which usually means that descriptors have run out.
-const ACCEPT_RETRY: Duration = Duration::from_millis(50);
+type Pending = Vec<(IpAddr, Arc<dyn Socket>)>;
 
 /// Invariant: at most `PENDING_MAX` tickets exist. A further caller displaces the oldest connection of the address
 /// that has the most, so that one host cannot lock out the others.
 #[derive(Default)]
 pub struct Admission {
     /// The oldest first.
-    pending: Mutex<Vec<(IpAddr, Arc<TcpStream>)>>,
+    pending: Mutex<Pending>,
     released: Condvar,
 }
 
 /// A connection may be displaced until its ticket is dropped.
 pub struct Ticket {
     admission: Arc<Admission>,
-    socket: Arc<TcpStream>,
-}
-
-/// Listens with the longest queue that the system allows, so that a burst of callers does not make the kernel drop a
-/// node's attempt.
-///
-/// # Errors
-/// If the address cannot be bound.
-pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
-    let listener: TcpListener = TcpListener::bind(address)?;
-    rustix::net::listen(&listener, i32::MAX)?;
-    Ok(listener)
-}
-
-/// Wakes the thread that waits in [`accept`].
-pub fn stop(listener: &TcpListener) {
-    let _ = rustix::net::shutdown(listener, rustix::net::Shutdown::Both);
-}
-
-/// Returns the next connection and its caller, or `None` once the listener has been shut down.
-pub fn accept(listener: &TcpListener) -> Option<(TcpStream, IpAddr)> {
-    loop {
-        match listener.accept() {
-            Ok((stream, caller)) => return Some((stream, caller.ip().to_canonical())),
-            Err(why) if why.kind() == io::ErrorKind::InvalidInput => return None,
-            Err(_) => std::thread::sleep(ACCEPT_RETRY),
-        }
-    }
+    socket: Arc<dyn Socket>,
 }
 
 impl Admission {
-    fn pending(&self) -> MutexGuard<'_, Vec<(IpAddr, Arc<TcpStream>)>> {
+    fn pending(&self) -> MutexGuard<'_, Pending> {
         self.pending.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Serves a new connection on a thread of its own, or closes it if no thread or descriptor is left.
+    /// Serves a new connection on a thread of its own, or closes it if no thread is left.
     pub fn spawn(
         self: &Arc<Self>,
-        stream: TcpStream,
+        socket: Arc<dyn Socket>,
         caller: IpAddr,
-        serve: impl FnOnce(TcpStream, Ticket) + Send + 'static,
+        serve: impl FnOnce(Arc<dyn Socket>, Ticket) + Send + 'static,
     ) {
-        let Ok(socket) = stream.try_clone().map(Arc::new) else { return };
-        let mut pending: MutexGuard<'_, Vec<(IpAddr, Arc<TcpStream>)>> = self.pending();
+        let mut pending = self.pending();
         while pending.len() >= PENDING_MAX {
             let mut shares: BTreeMap<IpAddr, usize> = BTreeMap::new();
             pending.iter().for_each(|(address, _)| *shares.entry(*address).or_default() += 1);
             if let Some((_, oldest)) = pending.iter().rev().max_by_key(|(address, _)| shares[address]) {
-                let _ = oldest.shutdown(Shutdown::Both);
+                oldest.shutdown();
             }
             pending = self.released.wait(pending).unwrap_or_else(PoisonError::into_inner);
         }
         pending.push((caller, Arc::clone(&socket)));
         drop(pending);
-        let ticket: Ticket = Ticket { admission: Arc::clone(self), socket };
-        let _ = std::thread::Builder::new().spawn(move || serve(stream, ticket));
+        let ticket = Ticket { admission: Arc::clone(self), socket: Arc::clone(&socket) };
+        let _ = threads::spawn_named("caller", move || serve(socket, ticket));
     }
 }
 
@@ -93,16 +66,19 @@ impl Drop for Ticket {
 mod tests {
     use std::io::{Read, Write};
 
+    use std::net::TcpStream;
+
     use super::*;
+    use crate::host::{Network, SocketIo, System};
 
     #[test]
     fn a_flood_displaces_only_the_pending_connections_of_its_own_address() {
         let (listener, admission) =
-            (TcpListener::bind("127.0.0.1:0").unwrap(), Arc::new(Admission::default()));
+            (System::default().listen(([127, 0, 0, 1], 0).into()).unwrap(), Arc::new(Admission::default()));
         let call = |host: u8| {
-            let caller = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
-            admission.spawn(accept(&listener).unwrap().0, [127, 0, 0, host].into(), |mut stream, ticket| {
-                let mut ticket = Some(ticket);
+            let caller = TcpStream::connect(listener.address()).unwrap();
+            admission.spawn(listener.accept().unwrap().0, [127, 0, 0, host].into(), |socket, ticket| {
+                let (mut stream, mut ticket) = (SocketIo(socket), Some(ticket));
                 while stream.read_exact(&mut [0]).is_ok() {
                     drop(ticket.take());
                     let _ = stream.write_all(&[1]);

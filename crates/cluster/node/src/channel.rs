@@ -10,19 +10,19 @@ mod tests;
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
-use std::net::{IpAddr, Shutdown, SocketAddr, TcpStream};
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::{Arc, PoisonError, Weak};
 use std::time::Duration;
 
 use observe::Subject;
-use rustix::net::sockopt;
-use tls::{Mode, NodeTls, Stream};
+use threads::Mutex;
+use tls::{Mode, NodeTls};
 
 pub use self::frames::{ChannelReceiver, ChannelSender};
 use crate::admission::{Admission, Ticket};
-use crate::peer_tls::{PeerTls, Side};
+use crate::host::{Network, Socket, SocketIo, Source};
+use crate::peer_tls::{Connection, PeerTls, Side};
+use crate::shutdown::Shutdown;
 use crate::wire::Codec;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
@@ -30,10 +30,6 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 const GREETING_TIMEOUT: Duration = Duration::from_secs(5);
 const GREETING_BYTES: usize = 16;
 const TLS_OFFER: &[u8] = b"LKTLS1";
-
-/// The TCP keepalive interval, and the time without a response after which the connection is closed.
-const KEEPALIVE: Duration = Duration::from_secs(1);
-const SILENCE_MS_MAX: u32 = 3000;
 
 const MODE_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -46,7 +42,7 @@ pub struct Channel {
 
 /// A channel that stays open. It appears in the status until this is dropped.
 pub struct Link {
-    socket: TcpStream,
+    socket: Arc<dyn Socket>,
     peer: IpAddr,
     is_local: bool,
     uses_tls: bool,
@@ -55,6 +51,7 @@ pub struct Link {
 
 /// Opens and accepts this node's channels.
 pub struct Channels {
+    network: Arc<dyn Network>,
     codec: Arc<Codec>,
     tls: PeerTls,
     admission: Arc<Admission>,
@@ -64,14 +61,19 @@ pub struct Channels {
 }
 
 impl Channels {
-    pub fn new(codec: Arc<Codec>, tls: &'static NodeTls) -> Self {
+    pub fn new(network: Arc<dyn Network>, codec: Arc<Codec>, tls: &'static NodeTls) -> Self {
         Self {
+            network,
             codec,
             tls: PeerTls::new(tls),
             admission: Arc::default(),
             links: Mutex::default(),
             surveyed: Mutex::default(),
         }
+    }
+
+    pub fn codec(&self) -> &Arc<Codec> {
+        &self.codec
     }
 
     /// The limit that all of this node's addresses share.
@@ -85,18 +87,15 @@ impl Channels {
     /// If the connection or the handshake fails or times out.
     pub fn connect(&self, address: SocketAddr) -> io::Result<Channel> {
         let channel: Channel = self.connect_without_linger(address)?;
-        sockopt::set_socket_linger(channel.to.clone_stream()?, None)?;
+        channel.to.socket().set_resetting(false)?;
         Ok(channel)
     }
 
     /// A refused or trial connection is reset, or it would hold one of the few privileged ports for a minute.
     fn connect_without_linger(&self, address: SocketAddr) -> io::Result<Channel> {
-        let socket: TcpStream = if self.codec.has_key() {
-            TcpStream::connect_timeout(&address, CONNECT_TIMEOUT)?
-        } else {
-            capabilities::connect_from_privileged_port(address, CONNECT_TIMEOUT)?
-        };
-        sockopt::set_socket_linger(&socket, Some(Duration::ZERO))?;
+        let source = if self.codec.has_key() { Source::Any } else { Source::PrivilegedPort };
+        let socket = self.network.connect(source, address, CONNECT_TIMEOUT)?;
+        socket.set_resetting(true)?;
         self.handshake(socket, Side::Client, None)
     }
 
@@ -104,9 +103,9 @@ impl Channels {
     ///
     /// # Errors
     /// If the handshake fails, or if there is no key and the caller may be an unprivileged user.
-    pub fn accept(&self, socket: TcpStream, ticket: Ticket) -> io::Result<Channel> {
+    pub fn accept(&self, socket: Arc<dyn Socket>, ticket: Ticket) -> io::Result<Channel> {
         // The caller can make this node run any program as root.
-        if !self.codec.has_key() && !capabilities::is_privileged_port(socket.peer_addr()?.port()) {
+        if !self.codec.has_key() && !capabilities::is_privileged_port(socket.peer_address()?.port()) {
             return Err(io::Error::new(
                 io::ErrorKind::PermissionDenied,
                 "without a key, connections must come from a port below 1024",
@@ -115,41 +114,39 @@ impl Channels {
         self.handshake(socket, Side::Server, Some(ticket))
     }
 
-    fn handshake(&self, mut socket: TcpStream, side: Side, ticket: Option<Ticket>) -> io::Result<Channel> {
-        let (mode, peer): (Mode, IpAddr) = (self.tls.mode(), socket.peer_addr()?.ip().to_canonical());
+    fn handshake(&self, socket: Arc<dyn Socket>, side: Side, ticket: Option<Ticket>) -> io::Result<Channel> {
+        let (mode, peer): (Mode, IpAddr) = (self.tls.mode(), socket.peer_address()?.ip().to_canonical());
         let [mut own, mut other]: [[u8; GREETING_BYTES]; 2] = Default::default();
         getrandom::fill(&mut own).expect("the kernel has random numbers");
         if mode != Mode::Off {
             own[..TLS_OFFER.len()].copy_from_slice(TLS_OFFER);
         }
-        socket.set_nodelay(true)?;
-        enable_keepalive(&socket)?;
         socket.set_write_timeout(Some(GREETING_TIMEOUT))?;
         socket.set_read_timeout(Some(GREETING_TIMEOUT))?;
-        socket.write_all(&own)?;
-        socket.read_exact(&mut other)?;
-        let (stream, codec): (Stream, Arc<Codec>) = if mode != Mode::Off && other.starts_with(TLS_OFFER) {
+        let mut greeter = SocketIo(Arc::clone(&socket));
+        greeter.write_all(&own)?;
+        greeter.read_exact(&mut other)?;
+        let (connection, codec) = if mode != Mode::Off && other.starts_with(TLS_OFFER) {
             (self.tls.handshake(socket, side)?, Arc::new(self.codec.without_key()))
         } else if mode == Mode::Required {
             self.tls.failed(peer, &tls::Error::PeerInClear);
             return Err(tls::Error::PeerInClear.into());
         } else {
-            (Stream::new(socket, None)?, Arc::clone(&self.codec))
+            (Connection::in_clear(socket), Arc::clone(&self.codec))
         };
         let greetings: Vec<u8> = if side == Side::Client { [own, other] } else { [other, own] }.concat();
-        let (to, from): (ChannelSender, ChannelReceiver) =
-            frames::split(stream, &codec, &greetings, side, ticket)?;
+        let (to, from) = frames::split(connection, &codec, &greetings, side, ticket);
         Ok(Channel { to, from, mode })
     }
 
     /// Registers a channel that its client opens again if it closes.
     ///
     /// # Errors
-    /// If it has closed already, or no descriptor is left.
+    /// If it has closed already.
     pub fn register(&self, channel: &Channel) -> io::Result<Arc<Link>> {
-        let socket: TcpStream = channel.to.clone_stream()?;
-        let peer: IpAddr = socket.peer_addr()?.ip().to_canonical();
-        let is_local: bool = peer == socket.local_addr()?.ip().to_canonical();
+        let socket = Arc::clone(channel.to.socket());
+        let peer = socket.peer_address()?.ip().to_canonical();
+        let is_local: bool = peer == socket.local_address()?.ip().to_canonical();
         let link: Arc<Link> =
             Arc::new(Link { socket, peer, is_local, uses_tls: channel.to.uses_tls(), mode: channel.mode });
         self.links.lock().unwrap_or_else(PoisonError::into_inner).push(Arc::downgrade(&link));
@@ -188,13 +185,13 @@ impl Channels {
     }
 
     /// Closes the registered channels without TLS whenever this node's mode changes, so that they are negotiated again.
-    pub fn follow_mode(&self, shutdown: &AtomicBool) {
-        while !shutdown.load(Relaxed) {
+    pub fn follow_mode(&self, shutdown: &Shutdown) {
+        while !shutdown.is_set() {
             let mode: Mode = self.tls.mode();
             for link in self.links().iter().filter(|link| !link.uses_tls && link.mode != mode) {
-                let _ = link.socket.shutdown(Shutdown::Both);
+                link.socket.shutdown();
             }
-            std::thread::sleep(MODE_POLL_INTERVAL);
+            threads::sleep(MODE_POLL_INTERVAL);
         }
     }
 
@@ -205,13 +202,4 @@ impl Channels {
         links.extend(self.surveyed.lock().unwrap_or_else(PoisonError::into_inner).clone());
         self.tls.report(subject, &links, name);
     }
-}
-
-/// Enables TCP keepalives, so that the connection closes when the peer is silent. Membership would not notice
-/// this if only one of several network links has failed.
-pub fn enable_keepalive(stream: &TcpStream) -> io::Result<()> {
-    sockopt::set_socket_keepalive(stream, true)?;
-    sockopt::set_tcp_keepidle(stream, KEEPALIVE)?;
-    sockopt::set_tcp_keepintvl(stream, KEEPALIVE)?;
-    Ok(sockopt::set_tcp_user_timeout(stream, SILENCE_MS_MAX)?)
 }

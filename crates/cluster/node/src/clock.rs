@@ -1,8 +1,18 @@
-//! The clock on which write leases are measured.
+//! The clocks.
 
+use jiff::tz::TimeZone;
+use jiff::{Timestamp, Zoned};
 use units::Instant;
 
-/// Reads `CLOCK_BOOTTIME`, which keeps running during a suspend, so that a lease also expires then.
+/// Reads `CLOCK_BOOTTIME`, which keeps running during a suspend, so that a write lease also expires then.
 pub fn now() -> Instant {
-    Instant(os::clock::boottime_ns())
+    Instant(threads::boottime_ns())
+}
+
+pub fn timestamp() -> Timestamp {
+    Timestamp::UNIX_EPOCH.saturating_add(threads::system_time()).expect("a duration has no calendar units")
+}
+
+pub fn local_time() -> Zoned {
+    timestamp().to_zoned(TimeZone::system())
 }

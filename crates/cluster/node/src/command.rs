@@ -11,8 +11,10 @@ use cluster_conf::AUTHKEY;
 
 use crate::client::{CallError, call_daemon};
 use crate::configured::Configured;
+use crate::daemon::{Mode, OpenError};
+use crate::host::System;
 use crate::witness_disk::WitnessDisk;
-use crate::{daemon, fence_peer, key, upgrade};
+use crate::{fence_peer, key, process, upgrade};
 
 /// Run the cluster daemon; manage its key and fencing
 #[derive(Debug, Parser)]
@@ -123,7 +125,12 @@ fn confirm_off(nodes: &[String]) -> Result<(), CallError> {
 pub fn cluster(args: Vec<OsString>) -> ExitCode {
     match parse(args) {
         Ok(CommandLine { command: Command::Daemon { corosync, dlm_controld } }) => {
-            exit_status("cluster", daemon::run_node(corosync, dlm_controld))
+            let mode = match (corosync, dlm_controld) {
+                (false, _) => Mode::Builtin,
+                (true, false) => Mode::Corosync,
+                (true, true) => Mode::CorosyncWithControld,
+            };
+            exit_status("cluster", process::run_node(mode))
         }
         Ok(CommandLine { command: Command::FencePeer }) => {
             fence_peer::run().unwrap_or_else(|why| exit_status("cluster", Err(why)))
@@ -132,8 +139,8 @@ pub fn cluster(args: Vec<OsString>) -> ExitCode {
             exit_status("cluster", confirm_off(&nodes))
         }
         Ok(CommandLine { command: Command::MakeWitness { device, force } }) => {
-            let made = Configured::read(Path::new("/"))
-                .map_err(daemon::DaemonError::from)
+            let made = Configured::read(&System::default(), Path::new("/"))
+                .map_err(OpenError::from)
                 .and_then(|files| Ok(WitnessDisk::format(&device, files.settings.digest(), force)?));
             exit_status("cluster", made)
         }
@@ -152,5 +159,5 @@ pub fn witness(args: Vec<OsString>) -> ExitCode {
         Ok(WitnessCommandLine { root }) => root,
         Err(status) => return status,
     };
-    exit_status("witness", daemon::run_witness(&root))
+    exit_status("witness", process::run_witness(&root))
 }

@@ -3,8 +3,9 @@
 use std::path::Path;
 
 use cluster_conf::Settings;
-use conf::{FileSystem, Sources};
+use conf::Sources;
 
+use crate::host::Storage;
 use crate::key::{self, KeyError};
 use crate::wire::{Codec, Digests, Key};
 
@@ -26,13 +27,16 @@ impl Configured {
     ///
     /// # Errors
     /// If one is invalid or unreadable.
-    pub fn read(root: &Path) -> Result<Self, ConfigurationError> {
+    pub fn read(storage: &dyn Storage, root: &Path) -> Result<Self, ConfigurationError> {
         let mut sources = Sources::new();
-        let settings = Settings::read(&mut sources, &FileSystem, root)
+        let settings = Settings::read(&mut sources, storage, root)
             .map_err(|why| ConfigurationError::Settings(why.render(&sources, false)))?;
         settings.warnings.iter().for_each(|warning| eprint!("{}", warning.render(&sources, false)));
         let key = if settings.is_secured {
-            Some(key::read(&root.join(settings.key_file.strip_prefix("/").unwrap_or(&settings.key_file)))?)
+            Some(key::read(
+                storage,
+                &root.join(settings.key_file.strip_prefix("/").unwrap_or(&settings.key_file)),
+            )?)
         } else {
             tracing::warn!(
                 "`secauth: off`: any host that can reach this one can pose as a cluster node; run `lockstep cluster keygen` and set `secauth: on`"

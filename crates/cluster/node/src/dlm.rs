@@ -16,11 +16,10 @@ mod send_queue;
 mod succession;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::net::{IpAddr, TcpListener};
+use std::net::IpAddr;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
-use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::sync::{Arc, PoisonError};
+use std::time::Duration;
 
 use cluster_api::dlm::ClientEvent;
 use cluster_api::dlm::admin::LockspaceReport;
@@ -28,14 +27,17 @@ use cluster_conf::{DLM_PORT, DlmSettings};
 use cluster_engine::dlm::controld::Notice;
 use cluster_engine::dlm::{ClientId, LockspaceCommand, LockspaceUpdate, Manager, Output};
 use cluster_format::NodeId;
-use control::{Stopper, frame};
+use control::frame;
+use threads::{Condvar, Instant, JoinHandle, Mutex, MutexGuard};
 
 use crate::admission::Admission;
 use crate::clock::now;
+use crate::host::{Host, Listener, Stop};
 use crate::node::new_incarnation;
 use crate::peer_tls::PeerTls;
 use controld::GroupState;
 pub use controld::{ClusterInfo, ClusterInfoError};
+pub use protocol::Protocol;
 use protocol::ProtocolError;
 use reachability::Reachability;
 use send_queue::SendQueue;
@@ -59,14 +61,12 @@ pub type LockspaceReports = BTreeMap<String, LockspaceReport>;
 /// resource manager passes in the coordinator's updates. Lockspaces are paused whenever the node has no write
 /// lease. After an eviction, all locks are discarded and all clients are disconnected.
 ///
-/// [On Corosync](Self::on_corosync), the nodes agree on the lockspaces' members in `dlm_controld`'s protocol
-/// instead, and the coordinator sees no lockspaces.
+/// With [`Protocol::Controld`], the nodes agree on the lockspaces' members among
+/// themselves instead, and the coordinator sees no lockspaces.
 pub struct DlmService {
+    host: Arc<dyn Host>,
     me: NodeId,
-    /// `Some` on Corosync.
-    settings: Option<DlmSettings>,
-    /// The cluster's membership is Corosync's, so other nodes may have either protocol.
-    has_corosync: bool,
+    protocol: Protocol,
     /// Returns the time until which this node may write to shared storage (its write lease), in nanoseconds
     /// of `CLOCK_BOOTTIME`, and how often the node has been evicted from the cluster.
     write_lease: Box<dyn Fn() -> (u64, u64) + Send + Sync>,
@@ -124,48 +124,24 @@ struct State {
 /// The sockets on which the lock manager listens from the time it is started until it is stopped.
 struct Running {
     number: u64,
-    listeners: Vec<Arc<TcpListener>>,
-    clients: Stopper,
+    listeners: Vec<Arc<dyn Listener>>,
+    stop_clients: Stop,
     corosync_thread: Option<JoinHandle<()>>,
 }
 
 impl DlmService {
-    /// Creates the service in the stopped state.
+    /// Creates the service in the stopped state. With `dlm_controld`'s protocol, the addresses come from Corosync.
     pub fn new(
+        host: Arc<dyn Host>,
         me: NodeId,
-        addresses: BTreeMap<NodeId, Vec<IpAddr>>,
+        protocol: Protocol,
+        mut addresses: BTreeMap<NodeId, Vec<IpAddr>>,
         write_lease: impl Fn() -> (u64, u64) + Send + Sync + 'static,
     ) -> Arc<Self> {
-        Self::create(me, addresses, None, false, Box::new(write_lease))
-    }
-
-    /// Like [`new`](Self::new), in a cluster daemon that takes its membership from Corosync.
-    pub fn beside_corosync(
-        me: NodeId,
-        addresses: BTreeMap<NodeId, Vec<IpAddr>>,
-        write_lease: impl Fn() -> (u64, u64) + Send + Sync + 'static,
-    ) -> Arc<Self> {
-        Self::create(me, addresses, None, true, Box::new(write_lease))
-    }
-
-    /// Creates a stopped service that speaks `dlm_controld`'s protocol, and gets the addresses from Corosync.
-    pub fn on_corosync(
-        me: NodeId,
-        settings: DlmSettings,
-        write_lease: impl Fn() -> (u64, u64) + Send + Sync + 'static,
-    ) -> Arc<Self> {
-        Self::create(me, BTreeMap::new(), Some(settings), true, Box::new(write_lease))
-    }
-
-    fn create(
-        me: NodeId,
-        addresses: BTreeMap<NodeId, Vec<IpAddr>>,
-        settings: Option<DlmSettings>,
-        has_corosync: bool,
-        write_lease: Box<dyn Fn() -> (u64, u64) + Send + Sync>,
-    ) -> Arc<Self> {
+        let has_controld = matches!(protocol, Protocol::Controld(_));
+        addresses.retain(|_, _| !has_controld);
         let state = State {
-            manager: if settings.is_some() { Manager::with_kernel_peers(me) } else { Manager::new(me) },
+            manager: if has_controld { Manager::with_kernel_peers(me) } else { Manager::new(me) },
             groups: None,
             was_abandoned: false,
             reachability: Reachability::new(Duration::ZERO, Duration::ZERO),
@@ -188,12 +164,12 @@ impl DlmService {
             events: VecDeque::new(),
         };
         let (state, changed) = (Mutex::new(state), Condvar::new());
-        let tls: PeerTls = PeerTls::new(tls::NodeTls::system());
+        let tls = PeerTls::new(host.tls());
         Arc::new(Self {
+            host,
             me,
-            settings,
-            has_corosync,
-            write_lease,
+            protocol,
+            write_lease: Box::new(write_lease),
             tls,
             admission: Arc::default(),
             is_parking: AtomicBool::new(false),
@@ -204,16 +180,23 @@ impl DlmService {
 
     /// Whether the lock manager speaks `dlm_controld`'s protocol.
     pub fn is_on_corosync(&self) -> bool {
-        self.settings.is_some()
+        self.settings().is_some()
+    }
+
+    fn settings(&self) -> Option<&DlmSettings> {
+        match &self.protocol {
+            Protocol::Controld(settings) => Some(settings),
+            Protocol::Coordinated | Protocol::CoordinatedOnCorosync => None,
+        }
     }
 
     /// Fails, and logs why, if another node could have the lockspace under the other protocol. It asks Corosync,
     /// so the caller must not hold the state's lock.
     fn check_protocols(&self, lockspace: &str) -> Result<(), ProtocolError> {
-        let result: Result<(), ProtocolError> = match self.settings {
-            Some(_) => protocol::exclude_coordinated(),
-            None if self.has_corosync => protocol::exclude_controld(lockspace),
-            None => Ok(()),
+        let result: Result<(), ProtocolError> = match self.protocol {
+            Protocol::Controld(_) => protocol::exclude_coordinated(),
+            Protocol::CoordinatedOnCorosync => protocol::exclude_controld(lockspace),
+            Protocol::Coordinated => Ok(()),
         };
         result.inspect_err(|why| {
             let notice: Notice = Notice::Refused { lockspace: lockspace.to_owned(), why: why.to_string() };
@@ -222,7 +205,7 @@ impl DlmService {
     }
 
     fn port(&self) -> u16 {
-        self.settings.as_ref().map_or(DLM_PORT, |settings| settings.port)
+        self.settings().map_or(DLM_PORT, |settings| settings.port)
     }
 
     /// Whether the lock manager has been started, and has not stopped since.
@@ -250,7 +233,7 @@ impl DlmService {
 
     /// On Corosync, only a change of its group stops a lockspace, because only another starts it again.
     fn may_lock(&self, state: &State) -> bool {
-        self.settings.is_some() || self.lease_deadline(state) > now().0
+        self.is_on_corosync() || self.lease_deadline(state) > now().0
     }
 
     /// Sends the current write lease to the clients that write to shared storage.
@@ -316,7 +299,7 @@ impl DlmService {
         let reports = state.manager.reports();
         if reports != state.reports {
             state.reports = reports;
-            report::publish(&state.manager);
+            self.publish(&state.manager);
             self.changed.notify_all();
             state.groups.iter().for_each(GroupState::wake);
         }
@@ -340,7 +323,7 @@ impl DlmService {
     /// Applies an update from the coordinator before returning. Nodes that the update does not list are
     /// treated as departed.
     pub fn apply_update(self: &Arc<Self>, update: LockspaceUpdate) {
-        if self.settings.is_some() {
+        if self.is_on_corosync() {
             return;
         }
         let mut state = self.state();
@@ -394,6 +377,10 @@ impl DlmService {
             .collect()
     }
 
+    pub fn is_idle(&self) -> bool {
+        self.state().manager.is_idle()
+    }
+
     /// The processes that are connected to the lock manager.
     pub fn client_pids(&self) -> Vec<u32> {
         self.state().pids.values().copied().collect()
@@ -404,7 +391,7 @@ impl DlmService {
     fn run_timers(self: &Arc<Self>, run: u64) {
         let mut last_scan = Instant::now();
         loop {
-            std::thread::sleep(RETRY_INTERVAL);
+            threads::sleep(RETRY_INTERVAL);
             let mut state = self.state();
             if !state.is_in_run(run) {
                 return;
@@ -427,7 +414,7 @@ impl DlmService {
                 .collect::<Vec<_>>();
             unreachable.into_iter().for_each(|node| self.connect(&mut state, node));
             self.watch_peers(&mut state);
-            report::publish(&state.manager);
+            self.publish(&state.manager);
             self.publish_reports(&mut state);
         }
     }
@@ -441,11 +428,10 @@ impl State {
     /// Closes all sockets. Returns the thread that still has to leave Corosync's groups, if any.
     fn end_run(&mut self) -> Option<JoinHandle<()>> {
         let run: Running = self.run.take()?;
-        run.clients.stop();
-        run.listeners.iter().for_each(|listener| crate::admission::stop(listener));
+        (run.stop_clients)();
+        run.listeners.iter().for_each(|listener| listener.stop());
         self.connections.values().for_each(|(_, queue)| queue.shutdown());
         self.clients.values().for_each(SendQueue::shutdown);
-        let _ = std::fs::remove_file(cluster_conf::dlm_client_socket());
         if self.groups.take().is_some() {
             self.manager.abandon();
         }

@@ -6,8 +6,6 @@ use std::io::{self, PipeWriter, Read, Write};
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use cluster_api::dlm::admin::{Reply, Request};
@@ -16,8 +14,10 @@ use conf::FileSystem;
 use control::{Server, readiness};
 use tracing::level_filters::LevelFilter;
 
-use crate::daemon::{DaemonError, bind, shutdown_flag};
-use crate::dlm::{ClusterInfo, DlmService};
+use crate::dlm::{ClusterInfo, DlmService, Protocol};
+use crate::host::System;
+use crate::process::{DaemonError, bind};
+use crate::shutdown::Shutdown;
 use crate::{real_time, roles};
 
 /// How often the main thread looks for a signal, and for the end of the lock manager.
@@ -99,7 +99,7 @@ fn run(settings: DlmSettings, starter: &mut Option<PipeWriter>) -> Result<(), Da
     capabilities::restrict(capabilities::Daemon::DlmControld);
     start_log(&settings, starter.is_some());
     real_time::lock_memory();
-    let is_signalled: Arc<AtomicBool> = shutdown_flag()?;
+    let is_signalled = Shutdown::on_signal()?;
     let server: Server = bind(&cluster_conf::dlm_admin_socket())?;
     let result: Result<(), DaemonError> = serve(&server, settings, &is_signalled, starter);
     let _ = std::fs::remove_file(cluster_conf::dlm_admin_socket());
@@ -109,11 +109,14 @@ fn run(settings: DlmSettings, starter: &mut Option<PipeWriter>) -> Result<(), Da
 fn serve(
     server: &Server,
     settings: DlmSettings,
-    is_signalled: &AtomicBool,
+    is_signalled: &Shutdown,
     starter: &mut Option<PipeWriter>,
 ) -> Result<(), DaemonError> {
     let me: u32 = ClusterInfo::read(&settings)?.options.me;
-    let dlm: Arc<DlmService> = DlmService::on_corosync(me, settings, || (u64::MAX, 0));
+    let dlm =
+        DlmService::new(Arc::new(System::default()), me, Protocol::Controld(settings), [].into(), || {
+            (u64::MAX, 0)
+        });
     if let Reply::Refused(why) = dlm.handle_request(Request::Start) {
         return Err(DaemonError::LockManager(why));
     }
@@ -129,7 +132,7 @@ fn serve(
             scope.spawn(|| server.serve_with_roles(roles::locks, |_, request| dlm.handle_request(request)));
         while dlm.is_running() {
             std::thread::sleep(POLL_INTERVAL);
-            if is_signalled.swap(false, Relaxed)
+            if is_signalled.clear()
                 && let Reply::Refused(why) = dlm.handle_request(Request::Stop)
             {
                 tracing::warn!(why, "ignored a signal to exit; unmount GFS2 first");

@@ -2,10 +2,12 @@
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use sha2::{Digest, Sha256};
+
+use crate::host::Storage;
 
 /// The size of a generated key, as with corosync-keygen(8).
 const KEY_BYTES: usize = 256;
@@ -48,15 +50,15 @@ pub fn generate(path: &Path) -> io::Result<()> {
 ///
 /// # Errors
 /// If the file is missing or too short, or if its group or other users have access to it.
-pub fn read(path: &Path) -> Result<[u8; 32], KeyError> {
+pub fn read(storage: &dyn Storage, path: &Path) -> Result<[u8; 32], KeyError> {
     let system = |source: io::Error| KeyError::Unreadable { path: path.to_owned(), source };
-    let key = fs::read(path).map_err(system)?;
-    let mode = fs::metadata(path).map_err(system)?.permissions().mode();
+    let key = storage.read(path, u64::MAX).map_err(system)?;
+    let mode = storage.mode(path).map_err(system)?;
     if key.len() < KEY_BYTES_MIN {
         return Err(KeyError::TooShort { path: path.to_owned(), bytes: key.len() });
     }
     if mode & 0o077 != 0 {
-        return Err(KeyError::Exposed { path: path.to_owned(), mode: mode & 0o7777 });
+        return Err(KeyError::Exposed { path: path.to_owned(), mode });
     }
     Ok(Sha256::new_with_prefix(KDF_CONTEXT).chain_update(&key).finalize().into())
 }

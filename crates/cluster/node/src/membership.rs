@@ -136,11 +136,19 @@ impl MembershipBackend {
         }
     }
 
-    /// The token timeout and the heartbeat interval that suit all members.
-    pub fn pace(&self) -> (Duration, Duration) {
+    /// A node that is silent for this long is lost. While the members differ in it, the longest.
+    pub fn token(&self) -> Duration {
         match self {
-            Self::Builtin(builtin) => (builtin.longest_token(), builtin.heartbeat_interval()),
-            Self::Corosync(theirs) => (theirs.config().token, theirs.config().heartbeat_interval),
+            Self::Builtin(builtin) => builtin.longest_token(),
+            Self::Corosync(theirs) => theirs.config().token,
+        }
+    }
+
+    /// The time between heartbeats while nothing changes.
+    pub fn heartbeat_interval(&self) -> Duration {
+        match self {
+            Self::Builtin(builtin) => builtin.heartbeat_interval(),
+            Self::Corosync(theirs) => theirs.config().heartbeat_interval,
         }
     }
 

@@ -4,9 +4,10 @@
 mod absences;
 mod admin;
 mod corosync;
+mod driving;
 mod exclusion;
 mod fencing;
-mod pace;
+mod heartbeats;
 mod reload;
 mod report;
 mod succession;
@@ -16,31 +17,30 @@ mod views;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering::Relaxed;
-use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use cluster_api::membership::NodeTimes;
 use cluster_cib::Finding;
 use cluster_conf::Settings;
-use cluster_engine::{Action, Event, Membership, View, WriteLease, corosync as engine};
-use cluster_format::{Heartbeat, Member, ViewId};
+use cluster_engine::{Event, Membership, View, WriteLease, corosync as engine};
+use cluster_format::{Heartbeat, Member, NodeId, ViewId};
 use cluster_model::ClusterOptions;
+use threads::{Condvar, Mutex, MutexGuard};
 use units::Instant;
 
 use crate::channel::Channels;
 use crate::clock::now;
-use crate::links::{Links, StartError};
+use crate::daemon::Mode;
+use crate::host::Host;
+use crate::links::{LinkTable, Links, StartError};
 use crate::membership::{MembershipBackend, is_lease_valid};
+use crate::shutdown::Shutdown;
 use crate::token_store::TokenStore;
-use crate::wire::Codec;
 use absences::Absences;
 use exclusion::Exclusions;
-use fencing::{Fencer, FencingState};
-use pace::Pace;
-use reload::Reloader;
+use fencing::{FencingState, Runner};
+use reload::Prepared;
 use unblocking::Unblocking;
 
 pub use absences::{AbsenceState, AbsenceStates};
@@ -48,9 +48,6 @@ pub use corosync::{CONTROLD_GROUP, DAEMON_GROUP};
 pub use fencing::{Devices, FencerMessage, FencingError};
 pub use succession::{NodeObstacle, NodeSnapshot};
 
-/// How many times a clean leave is announced. If all are lost, the other nodes treat this one as lost.
-const LEAVE_HEARTBEATS: u32 = 3;
-const LEAVE_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(20);
 /// How often the shutdown flag is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -61,21 +58,16 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// or wait for it to change. With built-in membership, a write lease becomes visible to them only after its
 /// view is durable.
 pub struct Node {
-    settings: RwLock<Arc<Settings>>,
-    id: u32,
+    host: Arc<dyn Host>,
+    channels: Arc<Channels>,
+    tokens: Arc<TokenStore>,
+    runner: Arc<Runner>,
+    id: NodeId,
     own_name: String,
-    /// Unlike the incarnation, it changes with an upgrade.
-    daemon_id: u64,
-    pace: Pace,
-    reloader: Reloader,
-    links: Links,
     state: Mutex<State>,
     /// Signalled when the membership view, the view of the write lease, or the state of a node outside the
     /// cluster changes.
     changed: Condvar,
-    /// The daemon will exit without announcing a clean leave, because a local resource may still write.
-    is_silent: AtomicBool,
-    fencer: Fencer,
 }
 
 /// A snapshot of this node's view, quorum and write lease.
@@ -108,15 +100,21 @@ pub struct MembershipStatus {
     pub absence_states: AbsenceStates,
 }
 
+/// All that changes in a [`Node`]. Its methods never wait.
 struct State {
+    settings: Arc<Settings>,
+    /// Unlike the incarnation, it changes with an upgrade.
+    daemon_id: u64,
+    links: Links,
+    /// The daemon will exit without announcing a clean leave, because a local resource may still write.
+    is_silent: bool,
+    reload: Option<Prepared>,
     backend: MembershipBackend,
     write_lease: WriteLease,
     /// The id of the latest membership view that was granted a write lease and has been saved to disk.
     persisted_view: ViewId,
     /// A write lease that takes effect once the id of its membership view has been saved to disk.
     pending_lease: Option<WriteLease>,
-    /// Sends lost members to the fencing thread. `None` after shutdown.
-    lost: Option<Sender<Member>>,
     eviction_count: u64,
     /// When each node last joined, left, was lost and was fenced.
     times: BTreeMap<u32, NodeTimes>,
@@ -127,9 +125,8 @@ struct State {
     /// How many times this node has fenced another.
     fenced_count: u64,
     absences: Absences,
-    /// The lost cluster members that a thread is currently fencing. Each entry identifies one incarnation of
-    /// a node.
-    to_fence: BTreeSet<Member>,
+    /// The lost incarnations that are to be fenced, and whether a thread has taken each on.
+    to_fence: BTreeMap<Member, bool>,
     /// The unclean (lost and not yet fenced) nodes that block cluster resources, according to the cluster's
     /// coordinator (DC).
     awaited: BTreeSet<u32>,
@@ -147,24 +144,22 @@ struct State {
 }
 
 impl Node {
-    /// Identifies this node by its addresses and opens its links. Also returns the receiver of lost members,
-    /// for [`fence_lost`](Self::fence_lost).
-    ///
-    /// With `has_corosync`, a local Corosync provides membership. `last_write_view` is the view that
+    /// Identifies this node by its addresses and opens its links. `last_write_view` is the view that
     /// [`persist_views`](Self::persist_views) saved last.
     ///
     /// # Errors
     /// If this machine is not a configured node, or its links cannot be opened.
-    pub fn start(
+    pub fn open(
+        host: Arc<dyn Host>,
         settings: Settings,
-        codec: Arc<Codec>,
         channels: Arc<Channels>,
-        has_corosync: bool,
+        mode: Mode,
         last_write_view: ViewId,
         tokens: Arc<TokenStore>,
-    ) -> Result<(Self, Receiver<Member>), StartError> {
-        let (id, links) = Links::open(&settings, Arc::clone(&codec), !has_corosync)?;
-        let backend = if has_corosync {
+    ) -> Result<Arc<Self>, StartError> {
+        let table = LinkTable::open(&*host, &settings, mode == Mode::Builtin)?;
+        let id = table.id();
+        let backend = if mode != Mode::Builtin {
             let me = Member { node: id, incarnation: std::process::id().into() };
             MembershipBackend::Corosync(Box::new(engine::Membership::new(settings.config(), me)))
         } else {
@@ -172,55 +167,43 @@ impl Node {
             own.honour_earlier_token(now(), tokens.earlier());
             MembershipBackend::Builtin(Box::new(own))
         };
-        let pace = Pace::default();
-        pace.set(backend.pace());
-        let (lost, losses) = channel();
         let state = State {
+            daemon_id: new_incarnation(),
+            links: Links::new(table, Arc::clone(channels.codec())),
+            is_silent: false,
+            reload: None,
             backend,
             write_lease: WriteLease::default(),
             persisted_view: last_write_view,
             pending_lease: None,
-            lost: Some(lost),
             eviction_count: 0,
             times: BTreeMap::new(),
             corosync_outbox: Vec::new(),
             unfenced: BTreeSet::new(),
             fenced_count: 0,
             absences: Absences::new(settings.nodes.iter().map(|node| node.id).filter(|node| *node != id)),
-            to_fence: BTreeSet::new(),
+            to_fence: BTreeMap::new(),
             awaited: BTreeSet::new(),
             options: ClusterOptions::default(),
-            fencing: FencingState::default(),
+            fencing: FencingState::new(host.clone()),
             findings: Vec::new(),
             unblocking: Unblocking::default(),
             exclusions: Exclusions::new(id, &settings.config().rule),
             installed_at: now(),
             unsaved_view: None,
             witness_problem: None,
+            settings: Arc::new(settings),
         };
+        let (own_name, runner) = (state.name_of(id), Arc::new(Runner::new(host.clone())));
         let (state, changed) = (Mutex::new(state), Condvar::new());
-        let (is_silent, fencer) = (AtomicBool::new(false), Fencer::new(channels));
-        let own_name =
-            settings.nodes.iter().find(|node| node.id == id).expect("this node is configured").name.clone();
-        let (settings, reloader) = (RwLock::new(Arc::new(settings)), Reloader::new(codec, tokens));
-        Ok((
-            Self {
-                settings,
-                id,
-                own_name,
-                daemon_id: new_incarnation(),
-                pace,
-                reloader,
-                links,
-                state,
-                changed,
-                is_silent,
-                fencer,
-            },
-            losses,
-        ))
+        Ok(Arc::new(Self { host, channels, tokens, runner, id, own_name, state, changed }))
     }
 
+    pub fn host(&self) -> &Arc<dyn Host> {
+        &self.host
+    }
+
+    #[track_caller]
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -229,186 +212,30 @@ impl Node {
     ///
     /// # Errors
     /// If a heartbeat socket fails.
-    pub fn run(&self, has_dlm_controld: bool, shutdown: &AtomicBool) -> io::Result<()> {
-        let has_corosync = matches!(self.state().backend, MembershipBackend::Corosync(_));
-        let mut ran = Ok(());
-        if has_corosync {
-            self.follow_corosync(has_dlm_controld, shutdown);
-        } else {
-            ran = self.run_builtin(shutdown);
+    pub fn run(&self, mode: Mode, shutdown: &Shutdown) -> io::Result<()> {
+        if mode == Mode::Builtin {
+            return self.exchange_heartbeats(shutdown);
         }
-        self.state().lost = None;
-        ran
-    }
-
-    fn run_builtin(&self, shutdown: &AtomicBool) -> io::Result<()> {
-        while !shutdown.load(Relaxed) {
-            let wait = match &self.state().backend {
-                MembershipBackend::Builtin(own) => own.deadline().since(now()),
-                MembershipBackend::Corosync(_) => {
-                    unreachable!("the Corosync backend sends no UDP heartbeats")
-                }
-            };
-            let event = match self.links.receive(wait.max(Duration::from_millis(1)))? {
-                Some(Event::Heartbeat(heartbeat)) => self.screen(heartbeat).map(Event::Heartbeat),
-                other => other,
-            };
-            self.handle(event.unwrap_or(Event::Timeout));
-        }
-        for _ in 0..if self.is_silent() { 0 } else { LEAVE_HEARTBEATS } {
-            self.handle(Event::Leave);
-            std::thread::sleep(LEAVE_HEARTBEAT_INTERVAL);
-        }
+        self.follow_corosync(mode == Mode::CorosyncWithControld, shutdown);
         Ok(())
     }
 
-    fn handle(&self, event: Event) {
-        self.handle_if(|_| true, event);
-    }
-
-    /// No view is installed between the check and the event.
-    fn handle_if(&self, applies: impl FnOnce(&State) -> bool, event: Event) {
-        let state = self.state();
-        if applies(&state) {
-            self.drive_locked(state, |backend, now, out| {
-                if let MembershipBackend::Builtin(own) = backend {
-                    own.handle(now, event, out);
-                }
-            });
-        }
-    }
-
-    /// Applies `step` to the membership state machine, and performs the resulting actions.
-    fn drive(&self, step: impl FnOnce(&mut MembershipBackend, Instant, &mut Vec<Action>)) {
-        self.drive_locked(self.state(), step);
-    }
-
-    fn drive_locked(
+    /// Waits for a notification while `condition` holds, for at most `timeout`.
+    #[track_caller]
+    fn wait_while(
         &self,
-        mut state: MutexGuard<'_, State>,
-        step: impl FnOnce(&mut MembershipBackend, Instant, &mut Vec<Action>),
-    ) {
-        let mut actions = Vec::new();
-        let before = state.backend.view().members.clone();
-        let summary = |state: &State| {
-            (
-                state.backend.view().id,
-                state.write_lease.view,
-                state.backend.is_agreed(),
-                state.absences.states(),
-            )
-        };
-        let summary_before = summary(&state);
-        step(&mut state.backend, now(), &mut actions);
-        self.pace.set(state.backend.pace());
-        for action in actions {
-            match action {
-                Action::Send(heartbeat) if matches!(state.backend, MembershipBackend::Builtin(_)) => {
-                    if !state.exclusions.is_withdrawn() {
-                        self.links.send(&heartbeat);
-                    }
-                }
-                Action::Send(heartbeat) => state.corosync_outbox.push(heartbeat),
-                Action::Install { view, was_evicted } => {
-                    let members: Vec<_> = view.members.iter().map(|member| self.name(*member)).collect();
-                    tracing::info!(
-                        members = members.join(" "),
-                        number = state.backend.ring(),
-                        "cluster membership changed"
-                    );
-                    state.fencing.install_view(&members);
-                    (state.unblocking, state.installed_at) = (Unblocking::default(), now());
-                    state.exclusions.install_view();
-                    state.absences.install(&before, &view.members);
-                    state.awaited.retain(|node| view.members.iter().all(|member| member.node != *node));
-                    if was_evicted {
-                        state.absences.reset();
-                        // This also counts for a node that has just started: its previous incarnation may
-                        // have left resources running.
-                        state.eviction_count += 1;
-                        if state.write_lease != WriteLease::default() {
-                            tracing::warn!(
-                                "this node was evicted: the other nodes continued without it. Its resources are stopped and its locks are invalid; look for a stall or a network outage"
-                            );
-                        }
-                    }
-                    let is_lost = |member: &&Member| {
-                        !view.members.iter().any(|other| other.node == member.node)
-                            && !state.backend.is_gone(**member)
-                    };
-                    let lost: Vec<Member> = before.iter().filter(is_lost).copied().collect();
-                    for member in &lost {
-                        tracing::warn!(
-                            node = self.name(*member),
-                            nodeid = member.node,
-                            "node lost: it dropped out of the membership without leaving cleanly; check its power and network, and `crm status`"
-                        );
-                        state.start_fencing(member.node);
-                    }
-                    let now_s = now().0 / 1_000_000_000;
-                    for member in view.members.iter().filter(|member| !before.contains(member)) {
-                        state.times.entry(member.node).or_default().joined_s = now_s;
-                    }
-                    for member in before.iter().filter(|member| !view.members.contains(member)) {
-                        let times = state.times.entry(member.node).or_default();
-                        times.gone_s = now_s;
-                        if lost.contains(member) {
-                            times.lost_s = now_s;
-                        }
-                    }
-                }
-                Action::WriteLease(lease) => {
-                    state.pending_lease = Some(lease);
-                    state.activate_pending_lease();
-                }
-            }
-        }
-        let State { absences, backend, .. } = &mut *state;
-        absences.refresh(|member| backend.is_gone(member));
-        observe::publish(self.describe(&state));
-        let is_new = state
-            .backend
-            .last_write_view()
-            .is_some_and(|last_write_view| last_write_view != state.persisted_view);
-        if is_new || summary_before != summary(&state) {
-            self.changed.notify_all();
-        }
+        timeout: Duration,
+        condition: impl FnMut(&mut State) -> bool,
+    ) -> MutexGuard<'_, State> {
+        self.changed
+            .wait_timeout_while(self.state(), timeout, condition)
+            .unwrap_or_else(PoisonError::into_inner)
+            .0
     }
 
     /// A snapshot of the current view, quorum and write lease.
     pub fn membership(&self) -> MembershipStatus {
-        self.membership_of(&self.state())
-    }
-
-    fn membership_of(&self, state: &State) -> MembershipStatus {
-        let view = state.backend.view();
-        let now = now();
-        MembershipStatus {
-            view: view.id,
-            members: view
-                .members
-                .iter()
-                .map(|member| (self.name(*member), self.links.addresses_of(member.node)))
-                .collect(),
-            is_coordinator: view.id.coordinator.node == self.id && !view.members.is_empty(),
-            has_write_lease: is_lease_valid(view, now, &state.write_lease),
-            is_agreed: state.backend.is_agreed(),
-            is_cut_off: state.backend.is_cut_off(now, &state.write_lease),
-            evictions: state.eviction_count,
-            may_fence: state.may_fence(),
-            waits_for_fencing: state.backend.waits_for_fencing(),
-            is_quorate_until_fencing: self.is_quorate_until_fencing(state),
-            absence_states: state.absences.states(),
-        }
-    }
-
-    fn is_quorate_until_fencing(&self, state: &State) -> bool {
-        let State { backend, absences, write_lease, .. } = state;
-        backend.waits_for_fencing()
-            && backend.may_fence()
-            && (self.settings().two_node || backend.builtin().is_none())
-            && !is_lease_valid(backend.view(), now(), write_lease)
-            && absences.states().values().any(|absence| *absence < AbsenceState::Left)
+        self.state().membership()
     }
 
     /// Waits until the membership status differs from `before` or the timeout expires, and returns the
@@ -418,10 +245,7 @@ impl Node {
         before: &MembershipStatus,
         timeout: Duration,
     ) -> MembershipStatus {
-        let state = self.state();
-        let is_same = |state: &mut State| self.membership_of(state) == *before;
-        let waited = self.changed.wait_timeout_while(state, timeout, is_same);
-        self.membership_of(&waited.unwrap_or_else(PoisonError::into_inner).0)
+        self.wait_while(timeout, |state| state.membership() == *before).membership()
     }
 
     /// Sets the cost of moving this node's resources, which the witness uses to break ties.
@@ -444,7 +268,7 @@ impl Node {
 
     /// The time between heartbeats while nothing changes.
     pub fn heartbeat_interval(&self) -> Duration {
-        self.pace.heartbeat_interval()
+        self.state().backend.heartbeat_interval()
     }
 
     /// This node and its incarnation.
@@ -475,18 +299,18 @@ impl Node {
 
     /// The settings in use. A reload replaces them.
     pub fn settings(&self) -> Arc<Settings> {
-        Arc::clone(&self.settings.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.state().settings)
     }
 
     /// Makes the daemon exit without announcing it. The other nodes must then wait for its lease to expire,
     /// or fence it.
     pub fn suppress_leave(&self) {
-        self.is_silent.store(true, Relaxed);
+        self.state().is_silent = true;
     }
 
     /// Whether the daemon will exit without announcing a clean leave.
     pub fn is_silent(&self) -> bool {
-        self.is_silent.load(Relaxed)
+        self.state().is_silent
     }
 
     /// This node's `nodeid`.
@@ -496,15 +320,30 @@ impl Node {
 
     /// The IP addresses of every configured node, including this one.
     pub fn all_addresses(&self) -> BTreeMap<u32, Vec<IpAddr>> {
-        let addresses = |id| self.links.addresses_of(id).iter().map(SocketAddr::ip).collect();
-        self.settings().nodes.iter().map(|node| (node.id, addresses(node.id))).collect()
+        let state = self.state();
+        let addresses = |id| state.links.addresses_of(id).iter().map(SocketAddr::ip).collect();
+        state.names().map(|(id, _)| (id, addresses(id))).collect()
+    }
+
+    /// The addresses of each other member.
+    pub fn addresses_of_peers(&self) -> Vec<Vec<SocketAddr>> {
+        let state = self.state();
+        state
+            .member_ids()
+            .into_iter()
+            .filter(|id| *id != self.id)
+            .map(|id| state.links.addresses_of(id))
+            .collect()
     }
 
     /// The name of the node with this address, or else the address.
     pub fn name_at(&self, address: IpAddr) -> String {
-        let has_it =
-            |(id, _): &(u32, String)| self.links.addresses_of(*id).iter().any(|own| own.ip() == address);
-        self.names().find(has_it).map_or_else(|| address.to_string(), |(_, name)| name)
+        let state = self.state();
+        let has_it = |id| state.links.addresses_of(id).iter().any(|own| own.ip() == address);
+        state
+            .names()
+            .find(|(id, _)| has_it(*id))
+            .map_or_else(|| address.to_string(), |(_, name)| name.to_owned())
     }
 
     /// This node's name in the cluster configuration.
@@ -514,32 +353,79 @@ impl Node {
 
     /// The id and name of every configured node.
     pub fn names(&self) -> impl Iterator<Item = (u32, String)> + use<> {
-        Vec::from_iter(self.settings().nodes.iter().map(|node| (node.id, node.name.clone()))).into_iter()
+        Vec::from_iter(self.state().names().map(|(id, name)| (id, name.to_owned()))).into_iter()
     }
 
     /// The local addresses of this node's links.
     pub fn addresses(&self) -> Vec<SocketAddr> {
-        self.links.addresses_of(self.id)
+        self.state().links.addresses_of(self.id)
     }
 
     /// Whether `address` belongs to a configured node (including this one) or the witness.
     pub fn is_node(&self, address: IpAddr) -> bool {
-        self.links.is_node_address(address)
+        self.state().links.is_node_address(address)
     }
 
     /// The token timeout: a node that is silent for this long is lost. While the members differ in it, the longest.
     pub fn token(&self) -> Duration {
-        self.pace.token()
+        self.state().backend.token()
+    }
+}
+
+impl State {
+    fn membership(&self) -> MembershipStatus {
+        let view = self.backend.view();
+        let now = now();
+        MembershipStatus {
+            view: view.id,
+            members: view
+                .members
+                .iter()
+                .map(|member| (self.name_of(member.node), self.links.addresses_of(member.node)))
+                .collect(),
+            is_coordinator: view.id.coordinator.node == self.id() && !view.members.is_empty(),
+            has_write_lease: is_lease_valid(view, now, &self.write_lease),
+            is_agreed: self.backend.is_agreed(),
+            is_cut_off: self.backend.is_cut_off(now, &self.write_lease),
+            evictions: self.eviction_count,
+            may_fence: self.may_fence(),
+            waits_for_fencing: self.backend.waits_for_fencing(),
+            is_quorate_until_fencing: self.is_quorate_until_fencing(),
+            absence_states: self.absences.states(),
+        }
     }
 
-    fn name(&self, member: Member) -> String {
-        let settings = self.settings();
-        let node = settings.nodes.iter().find(|node| node.id == member.node);
-        node.map_or_else(|| member.node.to_string(), |node| node.name.clone())
+    fn is_quorate_until_fencing(&self) -> bool {
+        let State { backend, absences, write_lease, .. } = self;
+        backend.waits_for_fencing()
+            && backend.may_fence()
+            && (self.settings.two_node || backend.builtin().is_none())
+            && !is_lease_valid(backend.view(), now(), write_lease)
+            && absences.states().values().any(|absence| *absence < AbsenceState::Left)
+    }
+
+    fn id(&self) -> NodeId {
+        self.backend.me().node
+    }
+
+    fn member_ids(&self) -> Vec<NodeId> {
+        self.backend.view().members.iter().map(|member| member.node).collect()
+    }
+
+    fn names(&self) -> impl Iterator<Item = (NodeId, &str)> {
+        self.settings.nodes.iter().map(|node| (node.id, node.name.as_str()))
+    }
+
+    fn name_of(&self, node: NodeId) -> String {
+        self.names().find(|(id, _)| *id == node).map_or_else(|| node.to_string(), |(_, name)| name.to_owned())
+    }
+
+    fn is_heard(&self, node: NodeId) -> bool {
+        self.links.is_heard(node, self.backend.token())
     }
 }
 
 /// Draws a random, non-zero incarnation number.
 pub fn new_incarnation() -> u64 {
-    getrandom::u64().expect("the kernel has random numbers") | 1
+    threads::random() | 1
 }

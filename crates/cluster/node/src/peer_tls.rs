@@ -3,11 +3,14 @@
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
 use std::net::{IpAddr, TcpStream};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::sync::{Arc, PoisonError};
+use std::time::Duration;
 
 use observe::{Subject, condition};
-use tls::{Context, Mode, NodeTls, Session, Stream};
+use threads::{Instant, Mutex, MutexGuard};
+use tls::{Context, Encryptor, Mode, NodeTls, Session, Stream};
+
+use crate::host::{Socket, SocketIo};
 
 /// How long a failure stays in the status, and out of the log, if no attempt follows it.
 const FAILURE_LIFETIME: Duration = Duration::from_secs(30);
@@ -19,6 +22,19 @@ const ACCEPTED: [u8; 1] = [1];
 pub enum Side {
     Client,
     Server,
+}
+
+/// A connection to a node, with or without TLS.
+pub struct Connection {
+    pub socket: Arc<dyn Socket>,
+    pub encryptor: Encryptor,
+    pub reader: Box<dyn Read + Send>,
+}
+
+impl Connection {
+    pub fn in_clear(socket: Arc<dyn Socket>) -> Self {
+        Self { reader: Box::new(SocketIo(Arc::clone(&socket))), socket, encryptor: Encryptor::default() }
+    }
 }
 
 /// Callers pass only the addresses of cluster nodes, which bounds the record.
@@ -58,15 +74,16 @@ impl PeerTls {
     ///
     /// # Errors
     /// If the handshake fails.
-    pub fn handshake(&self, socket: TcpStream, side: Side) -> io::Result<Stream> {
-        let peer: IpAddr = socket.peer_addr()?.ip().to_canonical();
-        let result: io::Result<Stream> = self.try_handshake(socket, side);
+    pub fn handshake(&self, socket: Arc<dyn Socket>, side: Side) -> io::Result<Connection> {
+        let peer = socket.peer_address()?.ip().to_canonical();
+        let result = self.try_handshake(socket.descriptor()?.try_clone_to_owned()?.into(), side);
         match &result {
             Ok(_) => _ = self.failures().remove(&peer),
             Err(why) if is_refusal(why) => self.failed(peer, why),
             Err(_) => {}
         }
-        result
+        let (encryptor, reader) = result?.split()?;
+        Ok(Connection { socket, encryptor, reader: Box::new(reader) })
     }
 
     fn try_handshake(&self, mut socket: TcpStream, side: Side) -> io::Result<Stream> {

@@ -17,7 +17,9 @@ pub use message::CoordinatorMessage;
 pub use service::{ResourceObstacle, ResourceService, ServiceError};
 pub use store::check_stored_cib;
 
+use crate::clock;
+
 /// Reads both clocks.
 fn now() -> cluster_controller::Time {
-    cluster_controller::Time { monotonic: crate::clock::now(), unix_s: jiff::Timestamp::now().as_second() }
+    cluster_controller::Time { monotonic: clock::now(), unix_s: clock::timestamp().as_second() }
 }

@@ -2,8 +2,10 @@
 
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::sync::{Arc, PoisonError};
+use std::time::Duration;
+
+use threads::{Condvar, Instant, Mutex, MutexGuard};
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -31,7 +33,7 @@ impl<T: Send + 'static> Saver<T> {
         let state = Mutex::new(State { next: None, unsaved_since: None, failure: None });
         let shared = Arc::new(Shared { path, state, changed: Condvar::new() });
         let own = Arc::clone(&shared);
-        std::thread::spawn(move || own.run(write));
+        threads::spawn(move || own.run(write));
         Self(shared)
     }
 
@@ -90,7 +92,7 @@ impl<T> Shared<T> {
             if !had_failed {
                 tracing::error!(path = %self.path.display(), why, "cannot save the cluster's state; trying again every second");
             }
-            std::thread::sleep(RETRY_INTERVAL);
+            threads::sleep(RETRY_INTERVAL);
             state = self.state();
         }
     }

@@ -3,11 +3,13 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use cluster_format::{TOKEN_RANGE_MS, vote_lease_duration};
-use os::atomic_file::{self, DEFAULT_MODE, Durability};
+use threads::Mutex;
+
+use crate::host::Storage;
 
 /// The first line of the file. The second is a number of milliseconds.
 const MAGIC: &str = "lockstep-token 1";
@@ -21,6 +23,7 @@ pub enum TokenStoreError {
 }
 
 pub struct TokenStore {
+    storage: Arc<dyn Storage>,
     path: PathBuf,
     earlier: Duration,
     /// The longest timeout of this run.
@@ -32,20 +35,21 @@ impl TokenStore {
     ///
     /// # Errors
     /// If the file cannot be read.
-    pub fn open(root: &Path, role: &str, token: Duration) -> Result<Arc<Self>, TokenStoreError> {
-        let earlier = read(root, role)?;
-        let store = Arc::new(Self { path: path(root, role), earlier, longest: Mutex::new(token) });
+    pub fn open(
+        storage: Arc<dyn Storage>,
+        root: &Path,
+        role: &str,
+        token: Duration,
+    ) -> Result<Arc<Self>, TokenStoreError> {
+        let earlier = read(&*storage, root, role)?;
+        let store = Arc::new(Self { storage, path: path(root, role), earlier, longest: Mutex::new(token) });
         if token != earlier {
             // A full or hung disk must not keep the node out. It gives no vote in its first token either.
             let store = Arc::clone(&store);
-            std::thread::spawn(move || {
-                std::thread::sleep(if token < earlier {
-                    vote_lease_duration(earlier)
-                } else {
-                    Duration::ZERO
-                });
+            threads::spawn(move || {
+                threads::sleep(if token < earlier { vote_lease_duration(earlier) } else { Duration::ZERO });
                 while store.raise(Duration::ZERO).is_err() {
-                    std::thread::sleep(token);
+                    threads::sleep(token);
                 }
             });
         }
@@ -65,10 +69,8 @@ impl TokenStore {
         let mut longest = self.longest.lock().unwrap_or_else(PoisonError::into_inner);
         *longest = token.max(*longest);
         let text = format!("{MAGIC}\n{}\n", longest.as_millis());
-        std::fs::create_dir_all(self.path.parent().expect("the path has a parent"))
-            .and_then(|()| {
-                atomic_file::replace(&self.path, text.as_bytes(), DEFAULT_MODE, Durability::Synced)
-            })
+        self.storage
+            .replace(&self.path, text.as_bytes())
             .map_err(|source| TokenStoreError::Io { path: self.path.clone(), source })
     }
 }
@@ -81,10 +83,10 @@ fn path(root: &Path, role: &str) -> PathBuf {
 ///
 /// # Errors
 /// If the file exists but cannot be read.
-pub fn read(root: &Path, role: &str) -> Result<Duration, TokenStoreError> {
+pub fn read(storage: &dyn Storage, root: &Path, role: &str) -> Result<Duration, TokenStoreError> {
     let path = path(root, role);
-    match std::fs::read_to_string(&path) {
-        Ok(text) => parse(&text).ok_or(TokenStoreError::Malformed(path)),
+    match storage.read(&path, u64::MAX) {
+        Ok(text) => parse(&String::from_utf8_lossy(&text)).ok_or(TokenStoreError::Malformed(path)),
         Err(why) if why.kind() == io::ErrorKind::NotFound => Ok(Duration::ZERO),
         Err(source) => Err(TokenStoreError::Io { path, source }),
     }
@@ -102,7 +104,9 @@ mod tests {
     #[test]
     fn a_restart_learns_the_longest_token_of_the_previous_run() {
         let (root, seconds) = (tempfile::tempdir().unwrap(), Duration::from_secs);
-        let open = |token| TokenStore::open(root.path(), "node", seconds(token));
+        let open = |token| {
+            TokenStore::open(Arc::new(crate::host::System::default()), root.path(), "node", seconds(token))
+        };
         let first = open(30).unwrap();
         assert_eq!(first.earlier(), Duration::ZERO);
         [90, 10].into_iter().for_each(|token| first.raise(seconds(token)).unwrap());

@@ -9,8 +9,8 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::sync::Arc;
+use std::time::Duration;
 
 use cluster_api::membership::{Reply, Request, Status};
 use cluster_controller::{ExecutorSnapshot, LockTable};
@@ -18,17 +18,19 @@ use cluster_engine::dlm::Manager;
 use os::atomic_file::{self, Durability};
 use rustix::process::{Pid, WaitOptions, waitpid};
 use serde::{Deserialize, Serialize};
+use threads::Instant;
 
 use crate::client::{CallError, call_daemon};
 use crate::configured::{ConfigurationError, Configured};
 use crate::dlm::{DlmService, LockObstacle, LockSnapshot};
+use crate::host::System;
 use crate::node::{Node, NodeObstacle, NodeSnapshot};
 use crate::resources::{ResourceObstacle, ResourceService, check_stored_cib};
 use crate::token_store;
 use crate::view_store::ViewStore;
 
 /// The version of the record. A daemon hands over only to a binary that asks for this one.
-const FORMAT: u32 = 1;
+pub const RECORD_FORMAT: u32 = 1;
 
 /// How long the daemon waits for a calm moment, and a client for the successor.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -38,10 +40,9 @@ const WRITE_TIME_MAX: Duration = Duration::from_secs(2);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
-
+/// What a daemon hands to its successor.
 #[derive(Deserialize, Serialize)]
-pub struct Record<M> {
+pub struct Record<M = Manager> {
     /// Only the same process may go on as the same member. Any other may have missed votes that were given since.
     pid: u32,
     node: NodeSnapshot,
@@ -99,10 +100,13 @@ fn status() -> Result<Status, CallError> {
 /// Why the old daemon stays.
 pub fn request() -> Result<(), UpgradeError> {
     let before = status()?.daemon_id.ok_or(UpgradeError::OldDaemon)?;
-    Configured::read(Path::new("/"))?;
-    check_stored_state().map_err(UpgradeError::Stored)?;
+    let system = Arc::new(System::default());
+    Configured::read(&*system, Path::new("/"))?;
+    check_stored_state(system).map_err(UpgradeError::Stored)?;
     // Success closes the connection.
-    if let Err(refusal @ CallError::Refused(_)) = call_daemon(&Request::Upgrade { reads_format: FORMAT }) {
+    if let Err(refusal @ CallError::Refused(_)) =
+        call_daemon(&Request::Upgrade { reads_format: RECORD_FORMAT })
+    {
         return Err(refusal.into());
     }
     let began = Instant::now();
@@ -110,15 +114,15 @@ pub fn request() -> Result<(), UpgradeError> {
         if began.elapsed() >= PATIENCE {
             return Err(UpgradeError::NoSuccessor);
         }
-        std::thread::sleep(POLL_INTERVAL);
+        threads::sleep(POLL_INTERVAL);
     }
     Ok(())
 }
 
-fn check_stored_state() -> Result<(), Box<dyn std::error::Error>> {
-    ViewStore::new(Path::new("/"), "node").read::<1>()?;
-    token_store::read(Path::new("/"), "node")?;
-    Ok(check_stored_cib()?)
+fn check_stored_state(system: Arc<System>) -> Result<(), Box<dyn std::error::Error>> {
+    ViewStore::new(system.clone(), Path::new("/"), "node").read::<1>()?;
+    token_store::read(&*system, Path::new("/"), "node")?;
+    Ok(check_stored_cib(system)?)
 }
 
 /// Returns only if this daemon stays.
@@ -128,7 +132,6 @@ pub fn hand_over(
     resources: &ResourceService,
     dlm: &DlmService,
 ) -> UpgradeError {
-    let Ok(_only) = ONE_AT_A_TIME.try_lock() else { return UpgradeError::Busy };
     if let Err(why) = check(reads_format, node) {
         return why;
     }
@@ -140,15 +143,15 @@ pub fn hand_over(
             node.announce_pause(false);
             return why;
         }
-        std::thread::sleep(POLL_INTERVAL);
+        threads::sleep(POLL_INTERVAL);
     }
 }
 
 fn check(reads_format: u32, node: &Node) -> Result<(), UpgradeError> {
-    if reads_format != FORMAT {
+    if reads_format != RECORD_FORMAT {
         return Err(UpgradeError::Format);
     }
-    Ok(node.check_succession(&Configured::read(Path::new("/"))?)?)
+    Ok(node.check_succession(&Configured::read(&**node.host(), Path::new("/"))?)?)
 }
 
 fn attempt(node: &Node, resources: &ResourceService, dlm: &DlmService) -> Result<Infallible, UpgradeError> {
@@ -161,27 +164,38 @@ fn attempt(node: &Node, resources: &ResourceService, dlm: &DlmService) -> Result
     let failure = dlm.park(|| {
         resources.freeze(|resources, shutdown_locks| {
             dlm.freeze(|locks| {
-                node.freeze(|node| {
-                    execute(
-                        &Record { pid: std::process::id(), node, resources, shutdown_locks, locks },
-                        limit,
-                    )
+                node.freeze(|snapshot| {
+                    let (began, pid) = (Instant::now(), std::process::id());
+                    match serde_json::to_vec(&Record {
+                        pid,
+                        node: snapshot,
+                        resources,
+                        shutdown_locks,
+                        locks,
+                    }) {
+                        Ok(record) => node.host().execute(&record, &|| began.elapsed() > limit),
+                        Err(why) => why.into(),
+                    }
                 })
             })
         })
     });
-    let Err(why) = failure???;
-    let _ = std::fs::remove_file(path());
-    Err(why.into())
+    Err(failure???.into())
 }
 
-fn execute(record: &Record<&Manager>, write_time_max: Duration) -> io::Result<Infallible> {
+/// Returns only if it fails.
+pub fn execute(record: &[u8], is_too_late: &dyn Fn() -> bool) -> io::Error {
+    let Err(why) = save_and_execute(record, is_too_late);
+    let _ = std::fs::remove_file(path());
+    why
+}
+
+fn save_and_execute(record: &[u8], is_too_late: &dyn Fn() -> bool) -> io::Result<Infallible> {
     let link = std::fs::read_link("/proc/self/exe")?;
     let bytes = link.as_os_str().as_bytes();
     let program = OsStr::from_bytes(bytes.strip_suffix(b" (deleted)").unwrap_or(bytes));
-    let began = Instant::now();
-    atomic_file::replace(&path(), &serde_json::to_vec(record)?, 0o600, Durability::Unsynced)?;
-    if began.elapsed() > write_time_max {
+    atomic_file::replace(&path(), record, 0o600, Durability::Unsynced)?;
+    if is_too_late() {
         return Err(io::Error::other(
             "saving the locks took too long; unmount GFS2, or try again under less load",
         ));
@@ -193,23 +207,24 @@ fn execute(record: &Record<&Manager>, write_time_max: Duration) -> io::Result<In
     Err(failure)
 }
 
-impl Record<Manager> {
+impl Record {
     /// The record that this process has written before it executed this binary, if any.
     ///
     /// # Errors
     /// If it is damaged. The process must then end, because it may hold the sockets of the lock manager's clients.
-    pub fn take() -> Result<Option<Self>, ResumeError> {
+    pub(crate) fn take() -> Result<Option<Self>, ResumeError> {
         let bytes = match std::fs::read(path()) {
             Err(why) if why.kind() == io::ErrorKind::NotFound => return Ok(None),
             read => read?,
         };
         std::fs::remove_file(path())?;
-        let record: Self = serde_json::from_slice(&bytes).map_err(io::Error::from)?;
+        let mut record: Self = serde_json::from_slice(&bytes).map_err(io::Error::from)?;
         if record.pid != std::process::id() {
             return Ok(None);
         }
         // SAFETY: the record is this process's.
         unsafe { record.locks.claim_sockets() }?;
+        reap_children();
         Ok(Some(record))
     }
 
@@ -217,17 +232,15 @@ impl Record<Manager> {
     ///
     /// # Errors
     /// If the record is damaged, or the lock manager cannot listen again.
-    pub fn resume(
+    pub(crate) fn resume(
         self,
         node: &Node,
         resources: &Arc<ResourceService>,
         dlm: &Arc<DlmService>,
     ) -> Result<(), ResumeError> {
-        reap_children();
         node.resume(self.node).map_err(io::Error::other)?;
         resources.resume(self.resources, self.shutdown_locks);
-        // SAFETY: the record is this process's, and is used once.
-        unsafe { dlm.resume(self.locks) }?;
+        dlm.resume(self.locks)?;
         tracing::info!("the cluster daemon was upgraded");
         Ok(())
     }

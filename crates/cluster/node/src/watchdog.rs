@@ -4,11 +4,11 @@
 use std::fs::File;
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use rustix::ioctl::{Setter, ioctl, opcode};
+
+use crate::shutdown::Shutdown;
 
 /// The server is reset when the watchdog has not been fed for this many seconds.
 const TIMEOUT_S: i32 = 10;
@@ -44,13 +44,13 @@ pub fn open(device: &Path) -> Result<File, WatchdogError> {
 }
 
 /// Feeds the watchdog while `is_healthy` holds. At shutdown it disarms the watchdog, again only if healthy.
-pub fn feed(mut watchdog: File, is_healthy: impl Fn() -> bool, shutdown: &AtomicBool) {
-    while !shutdown.load(Relaxed) {
+pub fn feed(mut watchdog: File, is_healthy: impl Fn() -> bool, shutdown: &Shutdown) {
+    while !shutdown.is_set() {
         if is_healthy() {
             // If the write fails, the watchdog resets the server, which is the safe outcome.
             let _ = watchdog.write_all(b"\0");
         }
-        std::thread::sleep(INTERVAL);
+        threads::sleep(INTERVAL);
     }
     if is_healthy() {
         let _ = watchdog.write_all(MAGIC_CLOSE);

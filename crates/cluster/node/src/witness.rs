@@ -2,86 +2,131 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{Ipv6Addr, UdpSocket};
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering::Relaxed;
+use std::net::{Ipv4Addr, Ipv6Addr};
+use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use cluster_conf::Settings;
+use cluster_conf::{Settings, WitnessLocation};
 use cluster_engine::Witness;
 use cluster_format::ViewHistory;
-use observe::{Kind, Program, Subject, condition, metric};
+use observe::{Kind, Program, Registration, Subject, condition, metric};
+use threads::Instant;
 
 use crate::clock::now;
+use crate::configured::{ConfigurationError, Configured};
+use crate::host::{Datagrams, Host};
 use crate::links::{DATAGRAM_BYTES_MAX, is_transient, resolve};
 use crate::node::new_incarnation;
-use crate::view_store::ViewStore;
+use crate::shutdown::Shutdown;
+use crate::token_store::{TokenStore, TokenStoreError};
+use crate::view_store::{ViewStore, ViewStoreError};
 use crate::wire::{Codec, HeartbeatReceiver, reader_of_terms};
 
 /// How often the shutdown flag is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Runs the quorum witness: answers the nodes' heartbeats with its vote until `shutdown` is set.
-/// `write_history` lists the latest cluster memberships that were allowed to write; a change to it is saved
-/// in `store` before the reply is sent.
-///
-/// # Errors
-/// If the UDP socket cannot be bound or fails.
-pub fn run(
-    settings: &Settings,
-    codec: &Codec,
-    store: &ViewStore,
-    mut write_history: ViewHistory,
-    earlier_token: Duration,
-    shutdown: &AtomicBool,
-) -> io::Result<()> {
-    // Prefer a dual-stack socket, and fall back to IPv4 if the host has no IPv6.
-    let socket = UdpSocket::bind((Ipv6Addr::UNSPECIFIED, settings.port))
-        .or_else(|_| UdpSocket::bind(("0.0.0.0", settings.port)))?;
-    socket.set_read_timeout(Some(POLL_INTERVAL))?;
-    let mut witness = Witness::new(settings.config(), new_incarnation(), now(), write_history);
-    witness.honour_earlier_token(now(), earlier_token);
-    // These addresses only select whose errors are logged, so a name that does not resolve is harmless.
-    let addresses = settings.nodes.iter().flat_map(|node| &node.addresses);
-    let nodes = addresses.filter_map(|address| resolve(address, settings).ok());
-    let mut receiver = HeartbeatReceiver::new(nodes);
-    let mut datagram = [0; DATAGRAM_BYTES_MAX];
-    let stats = Arc::new(Mutex::new(HeartbeatStats::default()));
-    let (observed, cluster) = (Arc::clone(&stats), settings.clone());
-    let report = move || vec![observed.lock().unwrap_or_else(PoisonError::into_inner).describe(&cluster)];
-    let _registration = observe::serve(Program::Witness, "", report).sampled(POLL_INTERVAL);
-    while !shutdown.load(Relaxed) {
-        let (len, from) = match socket.recv_from(&mut datagram) {
-            Ok(received) => received,
-            Err(why) if is_transient(&why) => continue,
-            Err(why) => return Err(why),
-        };
-        let decoded = receiver.decode(codec, &datagram[..len], from);
-        let reads_terms = reader_of_terms(&decoded).is_some();
-        let heartbeat = decoded.ok();
-        if let Some(heartbeat) = heartbeat
-            .as_ref()
-            .filter(|heartbeat| settings.nodes.iter().any(|node| node.id == heartbeat.from.node))
-        {
-            let mut stats = stats.lock().unwrap_or_else(PoisonError::into_inner);
-            stats.count += 1;
-            stats.last_seen.insert(heartbeat.from.node, Instant::now());
+#[derive(Debug, thiserror::Error)]
+pub enum WitnessError {
+    #[error(transparent)]
+    Configuration(#[from] ConfigurationError),
+    #[error(
+        "corosync.conf defines no network witness: add `quorum {{ device {{ votes: 1 net {{ host: … }} }} }}`"
+    )]
+    NoWitness,
+    #[error("port {port}: {source}")]
+    Socket { port: u16, source: io::Error },
+    #[error(transparent)]
+    TokenStore(#[from] TokenStoreError),
+    #[error(transparent)]
+    ViewStore(#[from] ViewStoreError),
+}
+
+pub struct WitnessDaemon {
+    host: Arc<dyn Host>,
+    settings: Settings,
+    codec: Codec,
+    socket: Arc<dyn Datagrams>,
+    witness: Witness,
+    store: ViewStore,
+    stats: Arc<Mutex<HeartbeatStats>>,
+}
+
+impl WitnessDaemon {
+    /// Reads the configuration and the saved state below `root`, and binds the port.
+    ///
+    /// # Errors
+    /// If one of those is unusable.
+    pub fn open(host: Arc<dyn Host>, root: &Path) -> Result<Self, WitnessError> {
+        let files = Configured::read(&*host, root)?;
+        let (codec, settings) = (files.codec(), files.settings);
+        if !settings.witness.as_ref().is_some_and(|own| matches!(own.location, WitnessLocation::Machine(_))) {
+            return Err(WitnessError::NoWitness);
         }
-        let reply = heartbeat.and_then(|heartbeat| witness.handle_heartbeat(now(), heartbeat));
-        let reply = reply.or_else(|| reads_terms.then(|| witness.introduction()));
-        if witness.write_history() != write_history {
-            if let Err(why) = store.write(&witness.write_history().0) {
-                tracing::error!(%why, "cannot save the witness state; withholding the vote. Check /var/lib/corosync");
-                continue;
-            }
-            write_history = witness.write_history();
-        }
-        if let Some(heartbeat) = reply {
-            let _ = socket.send_to(&codec.encode_heartbeat(&heartbeat, reads_terms), from);
-        }
+        let store = ViewStore::new(host.clone(), root, "witness");
+        let write_history = ViewHistory(store.read()?);
+        let earlier_token = TokenStore::open(host.clone(), root, "witness", settings.token)?.earlier();
+        let port = settings.port;
+        // Prefer a dual-stack socket, and fall back to IPv4 if the host has no IPv6.
+        let socket = host
+            .bind((Ipv6Addr::UNSPECIFIED, port).into())
+            .or_else(|_| host.bind((Ipv4Addr::UNSPECIFIED, port).into()))
+            .map_err(|source| WitnessError::Socket { port, source })?;
+        let mut witness = Witness::new(settings.config(), new_incarnation(), now(), write_history);
+        witness.honour_earlier_token(now(), earlier_token);
+        Ok(Self { host, settings, codec, socket, witness, store, stats: Arc::default() })
     }
-    Ok(())
+
+    /// Makes the daemon a source of `lockstep status`.
+    pub(crate) fn register(&self) -> Registration {
+        let (stats, settings) = (Arc::clone(&self.stats), self.settings.clone());
+        let report = move || vec![stats.lock().unwrap_or_else(PoisonError::into_inner).describe(&settings)];
+        observe::serve(Program::Witness, "", report).sampled(POLL_INTERVAL)
+    }
+
+    /// Votes until `shutdown` is set. A change of the views that may have written is saved before the reply is sent.
+    ///
+    /// # Errors
+    /// If the socket fails.
+    pub fn run(self, shutdown: &Shutdown) -> Result<(), WitnessError> {
+        let Self { host, settings, codec, socket, mut witness, store, stats } = self;
+        // These addresses only select whose errors are logged, so a name that does not resolve is harmless.
+        let addresses = settings.nodes.iter().flat_map(|node| &node.addresses);
+        let mut receiver =
+            HeartbeatReceiver::new(addresses.filter_map(|address| resolve(address, &settings).ok()));
+        let (mut datagram, mut saved) = ([0; DATAGRAM_BYTES_MAX], witness.write_history());
+        while !shutdown.is_set() {
+            let awaited = host.await_datagram(std::slice::from_ref(&socket), POLL_INTERVAL);
+            let (len, from) = match awaited.and_then(|()| socket.receive_from(&mut datagram)) {
+                Ok(received) => received,
+                Err(why) if is_transient(&why) => continue,
+                Err(source) => return Err(WitnessError::Socket { port: settings.port, source }),
+            };
+            let decoded = receiver.decode(&codec, &datagram[..len], from);
+            let reads_terms = reader_of_terms(&decoded).is_some();
+            let heartbeat = decoded.ok();
+            let sender = heartbeat.as_ref().map(|heartbeat| heartbeat.from.node);
+            if let Some(sender) = sender.filter(|sender| settings.nodes.iter().any(|node| node.id == *sender))
+            {
+                let mut stats = stats.lock().unwrap_or_else(PoisonError::into_inner);
+                stats.count += 1;
+                stats.last_seen.insert(sender, Instant::now());
+            }
+            let reply = heartbeat.and_then(|heartbeat| witness.handle_heartbeat(now(), heartbeat));
+            let reply = reply.or_else(|| reads_terms.then(|| witness.introduction()));
+            if witness.write_history() != saved {
+                if let Err(why) = store.write(&witness.write_history().0) {
+                    tracing::error!(%why, "cannot save the witness state; withholding the vote. Check /var/lib/corosync");
+                    continue;
+                }
+                saved = witness.write_history();
+            }
+            if let Some(heartbeat) = reply {
+                socket.send_to(&codec.encode_heartbeat(&heartbeat, reads_terms), from);
+            }
+        }
+        Ok(())
+    }
 }
 
 /// Statistics about received heartbeats, for `lockstep status`.

@@ -8,14 +8,10 @@ use std::path::{Path, PathBuf};
 use cluster_conf::{Settings, WitnessLocation};
 use cluster_engine::DiskLease;
 use cluster_format::{LEASE_BYTES, LeaseRecord, NotAWitness};
-use rustix::fs::{Mode, OFlags, open};
 
 use crate::clock::now;
+use crate::host::{Sector, Storage};
 use crate::node::Node;
-
-/// A buffer with the alignment that direct I/O requires.
-#[repr(align(4096))]
-struct Sector([u8; LEASE_BYTES]);
 
 /// Why a device cannot be opened or formatted as the witness disk.
 #[derive(Debug, thiserror::Error)]
@@ -41,23 +37,22 @@ enum RecordError {
 
 /// An open witness disk, with the digest of the cluster configuration that its record must carry.
 pub struct WitnessDisk {
-    file: File,
+    sector: Box<dyn Sector>,
     digest: [u8; 8],
 }
 
 impl WitnessDisk {
-    fn open(device: &Path, digest: [u8; 8]) -> io::Result<Self> {
-        let flags = OFlags::RDWR | OFlags::DIRECT | OFlags::DSYNC | OFlags::CLOEXEC;
-        Ok(Self { file: open(device, flags, Mode::empty())?.into(), digest })
+    fn open(storage: &dyn Storage, device: &Path, digest: [u8; 8]) -> io::Result<Self> {
+        Ok(Self { sector: storage.open_sector(device)?, digest })
     }
 
     /// A disk that was formatted for other settings passes, because they may be changing. It gives no vote.
     ///
     /// # Errors
     /// If the device cannot be read or is no witness.
-    pub fn check(device: &Path) -> Result<(), WitnessDiskError> {
+    pub fn check(storage: &dyn Storage, device: &Path) -> Result<(), WitnessDiskError> {
         let device = device.to_owned();
-        match Self::open(&device, [0; 8]).map_err(RecordError::from).and_then(|disk| disk.read()) {
+        match Self::open(storage, &device, [0; 8]).map_err(RecordError::from).and_then(|disk| disk.read()) {
             Ok(_) | Err(RecordError::NotAWitness(NotAWitness::Configuration)) => Ok(()),
             Err(RecordError::NotAWitness(source)) => Err(WitnessDiskError::NotAWitness { device, source }),
             Err(RecordError::Io(source)) => Err(WitnessDiskError::Io { device, source }),
@@ -85,13 +80,11 @@ impl WitnessDisk {
     }
 
     fn read(&self) -> Result<LeaseRecord, RecordError> {
-        let mut sector = Sector([0; LEASE_BYTES]);
-        self.file.read_exact_at(&mut sector.0, 0)?;
-        Ok(LeaseRecord::decode(&sector.0, self.digest)?)
+        Ok(LeaseRecord::decode(&self.sector.read()?, self.digest)?)
     }
 
     fn write(&self, record: &LeaseRecord) -> io::Result<()> {
-        self.file.write_all_at(&Sector(record.encode(self.digest)).0, 0)
+        self.sector.write(record.encode(self.digest))
     }
 }
 
@@ -104,19 +97,19 @@ pub fn device(settings: &Settings) -> Option<&Path> {
 
 /// Polls the configured witness disk for ever, claiming or renewing its vote whenever this node needs it. A disk that
 /// fails or hangs gives no vote.
-pub fn poll(node: &Node) {
+pub fn poll(node: &Node, storage: &dyn Storage) {
     loop {
         let settings = node.settings();
         if let Some(device) = device(&settings) {
-            poll_device(node, device, &settings);
+            poll_device(node, storage, device, &settings);
         }
-        std::thread::sleep(node.heartbeat_interval());
+        threads::sleep(node.heartbeat_interval());
     }
 }
 
 /// Returns when a reload has changed the device or the lease's parameters, or if the device cannot be opened.
-fn poll_device(node: &Node, path: &Path, settings: &Settings) {
-    let disk = match WitnessDisk::open(path, settings.digest()) {
+fn poll_device(node: &Node, storage: &dyn Storage, path: &Path, settings: &Settings) {
+    let disk = match WitnessDisk::open(storage, path, settings.digest()) {
         Ok(disk) => disk,
         Err(why) => return report(node, path, Err(why.into())),
     };
@@ -126,7 +119,7 @@ fn poll_device(node: &Node, path: &Path, settings: &Settings) {
         if !node.is_withdrawn() {
             report(node, path, renew(&disk, &mut lease, node));
         }
-        std::thread::sleep(node.heartbeat_interval());
+        threads::sleep(node.heartbeat_interval());
     }
     report(node, path, Ok(()));
 }

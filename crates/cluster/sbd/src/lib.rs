@@ -23,3 +23,4 @@ mod watchdog;
 
 pub use agent::{agent_command_line, fence_external_sbd};
 pub use command::{command_line, sbd};
+pub use watch::health::{Health, Verdict};

@@ -1,6 +1,6 @@
 //! The daemon `sbd watch`.
 
-mod health;
+pub mod health;
 mod mailbox;
 mod start;
 

@@ -2,11 +2,13 @@
 //!
 //! The signatures are those of `std`, and so is the implementation, unless the calling thread has a
 //! [`simulation::Scheduler`]. Then threads are that scheduler's tasks, and clocks show its virtual time. Code
-//! that uses this crate must block, start threads and read clocks through it alone.
+//! that uses this crate must block, start threads, read clocks and make random decisions through it alone.
 
 mod clock;
 mod condvar;
+mod join;
 mod local;
+pub mod mpsc;
 mod mutex;
 mod pool;
 pub mod simulation;
@@ -16,6 +18,7 @@ use std::time::Duration;
 
 pub use clock::{Instant, boottime_ns, system_time};
 pub use condvar::{Condvar, WaitTimeoutResult};
+pub use join::{JoinHandle, spawn_joinable};
 pub use local::LocalKey;
 pub use mutex::{Mutex, MutexGuard};
 pub use pool::ThreadPool;
@@ -49,6 +52,15 @@ fn spawn_with(
         return Ok(());
     }
     thread.name(name.to_owned()).spawn(work).map(drop)
+}
+
+/// A number from the kernel's generator, or from the simulation's seed.
+pub fn random() -> u64 {
+    if state::is_simulated() {
+        state::with(state::State::random)
+    } else {
+        getrandom::u64().expect("the kernel has random numbers")
+    }
 }
 
 /// Blocks the calling thread for at least `duration`.

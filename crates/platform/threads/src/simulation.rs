@@ -50,11 +50,7 @@ impl Scheduler {
 
     /// Starts a process whose clock runs at `clock_permille` thousandths of the speed of virtual time.
     pub fn start(&self, name: &str, clock_permille: u64, main: impl FnOnce() + 'static) -> Process {
-        state::with(|state| {
-            let process: Process = state.add_process(name, clock_permille);
-            state.add_task(process, "main", task::new(main));
-            process
-        })
+        start_process(name, clock_permille, main)
     }
 
     /// Runs no task of `process` before the virtual time `until_ns`. Its clock keeps running.
@@ -136,12 +132,36 @@ pub fn now_ns() -> u64 {
     state::with(|state| state.now_ns())
 }
 
+/// Like [`Scheduler::start`], for a task.
+///
+/// # Panics
+/// If this thread has no scheduler.
+pub fn start_process(name: &str, clock_permille: u64, main: impl FnOnce() + 'static) -> Process {
+    state::with(|state| {
+        let process = state.add_process(name, clock_permille);
+        state.add_task(process, "main", task::new(main));
+        process
+    })
+}
+
+/// The name of the calling task's process, or `None` outside a task.
+pub fn process_name() -> Option<String> {
+    state::with(|state| state.current_name().map(str::to_owned))
+}
+
 /// Starts a task in the calling task's process. Unlike a thread, it need not be `Send`.
 ///
 /// # Panics
 /// If the caller is not a task.
 pub fn spawn(name: &str, work: impl FnOnce() + 'static) {
-    let process: Process = current_process();
+    spawn_in(current_process(), name, work);
+}
+
+/// Starts a task in a process that has not been killed.
+///
+/// # Panics
+/// If this thread has no scheduler.
+pub fn spawn_in(process: Process, name: &str, work: impl FnOnce() + 'static) {
     state::with(|state| state.add_task(process, name, task::new(work)));
 }
 

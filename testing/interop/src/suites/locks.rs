@@ -15,7 +15,8 @@ use cluster_engine::dlm::{
     ClientEvent, ClientRequest, Flags, LVB_BYTES, Lksb, LockResult, LockspaceCommand, LockspaceUpdate, Mode,
 };
 use cluster_format::dlm::lockspace_id;
-use cluster_node::DlmService;
+use cluster_node::host::System;
+use cluster_node::{DlmService, Protocol};
 use control::{Client, frame};
 use tempfile::TempDir;
 
@@ -125,8 +126,11 @@ impl Fixture {
         let seats = Host::ALL.map(|seat| (node_id(seat), seat.address()));
         let addresses = seats.into_iter().chain([OURS]);
         let addresses = addresses.map(|(id, address)| Ok((id, vec![address.parse::<IpAddr>()?])));
+        let addresses = addresses.collect::<anyhow::Result<BTreeMap<_, _>>>()?;
         let dlm =
-            DlmService::new(OURS.0, addresses.collect::<anyhow::Result<BTreeMap<_, _>>>()?, || (u64::MAX, 0));
+            DlmService::new(Arc::new(System::default()), OURS.0, Protocol::Coordinated, addresses, || {
+                (u64::MAX, 0)
+            });
         let mut ours = Ours { dlm, client: None, nodes: vec![1, 2, 3] };
         ours.join()?;
         Ok(ours)

@@ -5,6 +5,7 @@ use std::time::Duration;
 use cluster_engine::{Config, Event, Membership};
 use cluster_format::{TieBreaker, WITNESS};
 
+use super::faults::Faulty;
 use super::faults::{cut_one_link, cut_one_way, packet_loss, partition, pause, power_cut, random_machine};
 use super::node::Daemon;
 use super::scenario::{self, STEPS, Step};
@@ -15,7 +16,7 @@ const NETWORK_FAULTS: [Step; 5] = [pause, partition, cut_one_way, cut_one_link, 
 
 /// A restarted node has forgotten the other nodes' rules. It is then for start-up fencing, which is not part of the
 /// protocol, to keep two quorums apart. So only runs in which the rules stay have restarts.
-pub fn run(world: &mut World<()>) {
+pub fn run(world: &mut World) {
     // A witness disk gives no vote while the settings differ from its own.
     world.disk = None;
     let has_witness = world.config.rule.witness_votes > 0;
@@ -40,7 +41,7 @@ pub fn run(world: &mut World<()>) {
 }
 
 /// Replaces a daemon by its successor, which takes up to three tokens to start.
-fn upgrade(world: &mut World<()>) {
+fn upgrade(world: &mut World) {
     let (at, token) = (random_machine(world), world.config.token.as_nanos() as u64);
     world.run_for(world.pause_left(at).unwrap_or_default());
     world.drive_node(at, Event::Pause(true));
@@ -66,7 +67,7 @@ fn upgrade(world: &mut World<()>) {
 
 /// Turns some nodes off for good, and perhaps restarts the rest. Those must get a write lease if they are a quorum, and
 /// otherwise after the administrator's confirmation. Then all come back.
-fn lose_nodes(world: &mut World<()>) {
+fn lose_nodes(world: &mut World) {
     if world.fault.is_some() {
         return;
     }
@@ -77,7 +78,7 @@ fn lose_nodes(world: &mut World<()>) {
     let Some(&first) = survivors.first() else { return };
     world.nodes().filter(|at| restarts || !survivors.contains(at)).for_each(|at| world.power_off(at));
     survivors.iter().for_each(|&at| world.schedule(0, WorldEvent::Boots { at }));
-    let all_write = |world: &mut World<()>| {
+    let all_write = |world: &mut World| {
         (0..scenario::SETTLE_TOKENS / 4).any(|_| {
             world.run_for(4 * token);
             survivors.iter().all(|at| {
@@ -103,7 +104,7 @@ fn lose_nodes(world: &mut World<()>) {
     }
 }
 
-fn isolate(world: &mut World<()>) {
+fn isolate(world: &mut World) {
     let at = random_machine(world);
     world.trace(|| format!("{at} is cut off"));
     for other in 0..world.machines.len() {
@@ -113,7 +114,7 @@ fn isolate(world: &mut World<()>) {
 }
 
 /// Edits one machine's settings. A node reloads them, and a witness takes them up when it restarts.
-fn change(world: &mut World<()>, edit: impl FnOnce(&mut Config)) {
+fn change(world: &mut World, edit: impl FnOnce(&mut Config)) {
     let at = random_machine(world);
     let machine = &mut world.machines[at];
     let config = machine.config.get_or_insert_with(|| world.config.clone());
@@ -127,12 +128,12 @@ fn change(world: &mut World<()>, edit: impl FnOnce(&mut Config)) {
 }
 
 /// The run's timing follows the first token, so none is longer.
-fn change_token(world: &mut World<()>) {
+fn change_token(world: &mut World) {
     let token = (world.config.token / world.rng.pick(&[1, 2, 5])).max(Duration::from_millis(300));
     change(world, |config| (config.token, config.heartbeat_interval) = (token, token / 10));
 }
 
-fn change_votes(world: &mut World<()>) {
+fn change_votes(world: &mut World) {
     let (node, votes) = (world.rng.within(1, world.machines.len() as u64) as u32, world.rng.pick(&[1, 2, 9]));
     change(world, |config| _ = config.rule.votes.insert(node, votes));
 }

@@ -1,12 +1,16 @@
 //! One seeded run: the cluster boots, suffers random faults, and must converge once they end.
 
-use super::faults::{cut_one_link, cut_one_way, packet_loss, partition, pause, power_cut_all, restart};
-use super::load::Workload;
+use cluster_engine::Event;
+
+use super::faults::{
+    Faulty, cut_one_link, cut_one_way, cut_power_of, heal_network, packet_loss, partition, pause,
+    power_cut_all, random_machine,
+};
 use super::world::{World, WorldEvent, format_view};
 use crate::world::S;
 
 /// A function that injects one fault into the simulated cluster.
-pub type Step = fn(&mut World<()>);
+pub type Step = fn(&mut World);
 
 pub const STEPS: [Step; 10] = [
     restart,
@@ -21,9 +25,19 @@ pub const STEPS: [Step; 10] = [
     packet_loss,
 ];
 
+/// Restarts a random machine after a random delay. Sometimes the node leaves cleanly first.
+fn restart(world: &mut World) {
+    let at = random_machine(world);
+    if world.rng.chance(20) {
+        world.trace(|| format!("{at} leaves"));
+        world.drive_node(at, Event::Leave);
+    }
+    cut_power_of(world, at);
+}
+
 /// Boots the simulated cluster and injects random faults to test membership. Any invariant violation is left
 /// in `world.fault`.
-pub fn run(world: &mut World<()>, steps: &[Step]) {
+pub fn run(world: &mut World, steps: &[Step]) {
     for at in 0..world.machines.len() {
         let delay = if world.rng.chance(70) { 0 } else { world.rng.within(0, 10 * S) };
         world.schedule(delay, WorldEvent::Boots { at });
@@ -36,8 +50,7 @@ pub fn run(world: &mut World<()>, steps: &[Step]) {
         let pause = world.rng.within(0, 4 * token);
         world.run_for(pause);
         if world.rng.chance(40) {
-            world.trace(|| "the network is healed".into());
-            world.network.heal();
+            heal_network(world);
         }
         if world.rng.chance(30) {
             let at = world.rng.below(world.machines.len() as u64) as usize;
@@ -55,7 +68,7 @@ pub const SETTLE_TOKENS: u64 = 20;
 
 /// Ends all faults: heals the network, disables fencing and boots all machines. Frozen machines resume by
 /// themselves.
-pub fn heal_all<L: Workload>(world: &mut World<L>) {
+fn heal_all(world: &mut World) {
     world.trace(|| "all faults have ended".into());
     world.network.heal();
     world.fencing_ns = None;
@@ -66,7 +79,7 @@ pub fn heal_all<L: Workload>(world: &mut World<L>) {
 
 /// Ends all simulated faults, then checks that all nodes reach one membership view with write leases and stay
 /// in it.
-pub fn settle(world: &mut World<()>) {
+pub fn settle(world: &mut World) {
     heal_all(world);
     let token = world.config.token.as_nanos() as u64;
     for _ in 0..SETTLE_TOKENS {
@@ -84,7 +97,7 @@ pub fn settle(world: &mut World<()>) {
 
 /// Describes why the simulated cluster has not converged. Returns `None` if all nodes are members of the same
 /// membership view and may write in it.
-fn unsettled(world: &World<()>) -> Option<String> {
+fn unsettled(world: &World) -> Option<String> {
     let nodes = || world.nodes().map(|at| &world.machines[at]);
     let views: Vec<_> = nodes().filter_map(|machine| machine.node()).map(|node| node.view()).collect();
     let is_whole = views.len() == world.nodes().len()

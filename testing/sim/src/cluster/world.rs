@@ -8,7 +8,7 @@ use std::time::Duration;
 use cluster_engine::{Action, Config, DiskLease, Event, Membership, View, WITNESS, Witness};
 use cluster_format::{Heartbeat, LeaseRecord, Member, QuorumRule};
 
-use super::load::Workload;
+use super::faults::Faulty;
 use super::network::Network;
 use super::node::{Daemon, Machine};
 use crate::clock::Clock;
@@ -22,9 +22,9 @@ const WITNESS_AT: usize = WITNESS as usize;
 /// The pause between attempts to fence a simulated machine, in nanoseconds.
 const FENCE_INTERVAL: u64 = 500 * MS;
 
-/// An event in the simulation's queue. `E` is the workload's event type.
+/// An event in the simulation's queue.
 #[derive(Debug)]
-pub enum WorldEvent<E> {
+pub enum WorldEvent {
     /// A datagram arrives at a machine.
     Arrives { to: usize, bytes: Rc<[u8]> },
     /// A node's membership timer fires.
@@ -47,17 +47,12 @@ pub enum WorldEvent<E> {
     Fences { by: (usize, u64), target: Member },
     /// The fence agent reports success to the node that ran it.
     Fenced { by: (usize, u64), target: Member },
-    /// An event that belongs to the software running on top of the simulated cluster, such as GFS2, rather
-    /// than to its membership layer.
-    Workload(E),
 }
 
 /// The whole simulated cluster. All randomness derives from the seed, so a run can be replayed exactly.
-pub struct World<L: Workload> {
+pub struct World {
     now: Rc<Cell<u64>>,
-    queue: Queue<WorldEvent<L::Event>>,
-    /// The state of the workload that runs on the simulated cluster's membership layer.
-    pub workload: L,
+    queue: Queue<WorldEvent>,
     /// The simulated machines: index 0 is for the cluster's witness, which only votes, and node N runs at
     /// index N.
     pub machines: Vec<Machine>,
@@ -89,16 +84,10 @@ pub struct World<L: Workload> {
     tracing: bool,
 }
 
-impl<L: Workload> World<L> {
+impl World {
     /// Builds a simulated cluster from `seed`, with all machines off. The node count is drawn from `sizes`,
-    /// and clocks drift by up to `drift_permille`. `load` builds the workload for a given number of machines.
-    pub fn new(
-        seed: u64,
-        tracing: bool,
-        drift_permille: u64,
-        sizes: &[u32],
-        load: impl FnOnce(usize) -> L,
-    ) -> Self {
+    /// and clocks drift by up to `drift_permille`.
+    pub fn new(seed: u64, tracing: bool, drift_permille: u64, sizes: &[u32]) -> Self {
         let mut rng = Rng::new(seed, 21);
         let nodes = rng.pick(sizes);
         let has_witness = rng.chance(if nodes.is_multiple_of(2) { 60 } else { 20 });
@@ -126,7 +115,6 @@ impl<L: Workload> World<L> {
         Self {
             now,
             queue: Queue::default(),
-            workload: load(1 + nodes as usize),
             disk: (has_witness && disk_rng.chance(40)).then(LeaseRecord::default),
             disk_rng,
             machines,
@@ -149,58 +137,32 @@ impl<L: Workload> World<L> {
         1..self.machines.len()
     }
 
-    /// The simulation time in nanoseconds, free of any machine's drift.
-    pub fn time(&self) -> u64 {
-        self.now.get()
-    }
-
     /// The remaining nanoseconds for which a machine is frozen, or `None` if it is not.
     pub fn pause_left(&self, at: usize) -> Option<u64> {
         self.machines[at].paused_until.checked_sub(self.now.get()).filter(|left| *left > 0)
     }
 
-    /// Prints a line with the simulation time, if tracing is on.
-    pub fn trace(&self, what: impl FnOnce() -> String) {
-        if self.tracing {
-            println!("{:10.3} ms  {}", self.now.get() as f64 / 1e6, what());
-        }
-    }
-
     /// Queues an event to occur `in_ns` nanoseconds from now.
-    pub fn schedule(&mut self, in_ns: u64, what: WorldEvent<L::Event>) {
+    pub fn schedule(&mut self, in_ns: u64, what: WorldEvent) {
         self.queue.add(self.now.get() + in_ns, what);
     }
 
     /// Processes events for `ns` nanoseconds of simulation time, or until an invariant is violated.
     pub fn run_for(&mut self, ns: u64) {
         let end = self.now.get() + ns;
-        while self.fault.is_none() && self.next_event_time().is_some_and(|time| time <= end) {
-            self.run_next_event();
+        while self.fault.is_none() && self.queue.next_time().is_some_and(|time| time <= end) {
+            let (time, what) = self.queue.take().expect("an event is due");
+            self.now.set(time);
+            self.events += 1;
+            self.trace_hash = self.trace_hash.rotate_left(5) ^ time;
+            self.handle(what);
         }
         if self.fault.is_none() {
             self.now.set(end);
         }
     }
 
-    pub fn next_event_time(&self) -> Option<u64> {
-        self.queue.next_time()
-    }
-
-    pub fn run_next_event(&mut self) {
-        if let Some((time, what)) = self.queue.take() {
-            self.advance_to(time);
-            self.handle(what);
-        }
-    }
-
-    /// Sets the simulation time for an event, which need not be one of the queue's.
-    pub fn advance_to(&mut self, time: u64) {
-        self.now.set(time);
-        self.events += 1;
-        self.trace_hash = self.trace_hash.rotate_left(5) ^ time;
-    }
-
-    fn handle(&mut self, what: WorldEvent<L::Event>) {
+    fn handle(&mut self, what: WorldEvent) {
         let at = match &what {
             WorldEvent::Arrives { to, .. } => *to,
             WorldEvent::Timer { at, .. } => *at,
@@ -212,10 +174,6 @@ impl<L: Workload> World<L> {
             }
             WorldEvent::Boots { at } => return self.boot(*at),
             WorldEvent::Fences { by, target } => return self.fence(*by, *target),
-            WorldEvent::Workload(_) => {
-                let WorldEvent::Workload(event) = what else { unreachable!("just seen") };
-                return L::handle(self, event);
-            }
         };
         let paused_until = self.machines[at].paused_until;
         if paused_until > self.now.get() {
@@ -282,28 +240,7 @@ impl<L: Workload> World<L> {
             if self.disk.is_some() {
                 self.schedule(0, WorldEvent::DiskRead { at, incarnation });
             }
-            L::daemon_started(self, at);
         }
-    }
-
-    /// Cuts a machine's power, which ends its daemon and its workload.
-    pub fn power_off(&mut self, at: usize) {
-        self.trace(|| format!("{at} is off"));
-        self.machines[at].daemon = Daemon::Stopped;
-        L::daemon_stopped(self, at, true);
-    }
-
-    /// Kills the cluster or witness daemon on a machine, leaving the workload running.
-    pub fn kill(&mut self, at: usize) {
-        self.trace(|| format!("the daemon of {at} is killed"));
-        self.machines[at].daemon = Daemon::Stopped;
-        L::daemon_stopped(self, at, false);
-    }
-
-    /// Freezes a machine for `ns` nanoseconds. Its events are postponed, but its clock keeps running.
-    pub fn pause(&mut self, at: usize, ns: u64) {
-        self.trace(|| format!("{at} is frozen for {} ms", ns / MS));
-        self.machines[at].paused_until = self.now.get() + ns;
     }
 
     /// Draws a disk latency: usually milliseconds, but sometimes several token timeouts.
@@ -405,7 +342,6 @@ impl<L: Workload> World<L> {
         let (now, incarnation) = (machine.now(), machine.incarnation);
         let Daemon::Node(node) = &mut machine.daemon else { return };
         let before = node.view().clone();
-        let (view_before, mut is_evicted) = (machine.write_lease.0.view, false);
         let mut actions = Vec::new();
         node.handle(now, event, &mut actions);
         if node.last_write_view() != machine.persisted_view {
@@ -440,7 +376,6 @@ impl<L: Workload> World<L> {
                             if was_evicted { ", was evicted" } else { "" }
                         )
                     });
-                    is_evicted |= was_evicted;
                     if was_evicted {
                         let machine = &mut self.machines[at];
                         (machine.has_written, machine.is_evicted) = (false, false);
@@ -464,11 +399,6 @@ impl<L: Workload> World<L> {
                     self.check_write_leases(at);
                 }
             }
-        }
-        let machine = &self.machines[at];
-        let view = machine.node().map(|node| node.view().id);
-        if is_evicted || (view, machine.write_lease.0.view) != (Some(before.id), view_before) {
-            L::membership_changed(self, at, is_evicted);
         }
     }
 
@@ -518,6 +448,44 @@ impl<L: Workload> World<L> {
                 return;
             }
         }
+    }
+}
+
+impl Faulty for World {
+    fn rng(&mut self) -> &mut Rng {
+        &mut self.rng
+    }
+
+    fn machine_count(&self) -> usize {
+        self.machines.len()
+    }
+
+    fn token_ns(&self) -> u64 {
+        self.config.token.as_nanos() as u64
+    }
+
+    fn trace(&self, what: impl FnOnce() -> String) {
+        if self.tracing {
+            println!("{:10.3} ms  {}", self.now.get() as f64 / 1e6, what());
+        }
+    }
+
+    fn change_network(&mut self, change: impl FnOnce(&mut Network)) {
+        change(&mut self.network);
+    }
+
+    fn power_off(&mut self, at: usize) {
+        self.trace(|| format!("{at} is off"));
+        self.machines[at].daemon = Daemon::Stopped;
+    }
+
+    fn boot_after(&mut self, in_ns: u64, at: usize) {
+        self.schedule(in_ns, WorldEvent::Boots { at });
+    }
+
+    fn pause(&mut self, at: usize, ns: u64) {
+        self.trace(|| format!("{at} is frozen for {} ms", ns / MS));
+        self.machines[at].paused_until = self.now.get() + ns;
     }
 }
 

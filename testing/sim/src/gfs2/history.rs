@@ -250,7 +250,7 @@ mod tests {
     fn start() -> (Scheduler, History, Arc<Link>) {
         let scheduler = Scheduler::new(0, Timing { preemptions_permille: 0, switch_ns: 0, stall_ns: 0 });
         let mut history = History::default();
-        let links = [0, 1].map(|mount| Arc::new(Link::new(Initiator { node: 1, mount }, 0)));
+        let links = [0, 1].map(|mount| Arc::new(Link::new(Initiator { node: 1, mount })));
         for link in &links {
             link.set_lease(1);
             history.add_mount(Arc::clone(link));

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use block::Device;
 use rustc_hash::FxHashMap;
 
-use super::shared::Shared;
+use crate::shared::Shared;
 
 /// A block without its trailing zeroes. Most blocks of a file system are log headers, which are short.
 pub type Content = Arc<[u8]>;

@@ -8,7 +8,7 @@ use cluster_engine::dlm::{ClientEvent, ClientRequest};
 use threads::simulation::{Signal, now_ns};
 
 use super::disk::Initiator;
-use super::shared::Shared;
+use crate::shared::Shared;
 
 /// What the administrator wants a mount to do.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -27,7 +27,8 @@ pub enum DiskFault {
 
 #[derive(Debug, Default)]
 struct State {
-    requests: VecDeque<ClientRequest>,
+    /// Each with the `restarts` of the server on whose connection it is.
+    requests: Vec<(u64, ClientRequest)>,
     events: VecDeque<ClientEvent>,
     /// The virtual time at which the latest write lease ends. An eviction shortens it.
     lease_until_ns: u64,
@@ -42,10 +43,8 @@ struct State {
     is_killed: bool,
     /// The number of the mount's servers that have been killed, while its supervisor kept the socket open.
     restarts: u64,
-    /// The current server has yet to send `Resume`. Until the lock manager has read that request, events go to the
-    /// connection of a dead server.
-    owes_resume: bool,
-    unread_resumes: u64,
+    /// The value of `restarts` for the latest server that has sent `Resume`.
+    resumed: u64,
     disk_fault: Option<DiskFault>,
     /// A disk request has failed, so the mount may withdraw.
     has_disk_error: bool,
@@ -71,10 +70,9 @@ impl State {
 #[derive(Debug)]
 pub struct Link {
     pub initiator: Initiator,
-    /// The incarnation of the cluster daemon that the mount is connected to.
-    pub daemon: u64,
     state: Shared<State>,
     readable: Signal,
+    requested: Signal,
     /// Notified of a command, a closed socket, a new round of calls, and the end of a worker.
     pub changed: Signal,
 }
@@ -90,15 +88,39 @@ impl Lifeline {
     pub fn is_alive(&self) -> bool {
         self.link.state.with(|state| !state.is_killed && state.restarts == self.restarts)
     }
+
+    /// Blocks until this server's connection has requests. Returns none once it is closed at either end.
+    pub fn take_requests(&self) -> Vec<ClientRequest> {
+        self.link.requested.wait_for(|| {
+            self.link.state.with(|state| {
+                let own = state.requests.extract_if(.., |(restarts, _)| *restarts == self.restarts);
+                let requests = Vec::from_iter(own.map(|(_, request)| request));
+                (!requests.is_empty() || state.is_closed || state.is_hung_up).then_some(requests)
+            })
+        })
+    }
+
+    /// A dead server reads nothing.
+    pub fn deliver(&self, event: ClientEvent) {
+        if self.is_alive() {
+            self.link.state.with(|state| state.events.extend(state.is_open().then_some(event)));
+            self.link.readable.notify_all();
+        }
+    }
+
+    /// Whether a later server has taken over with a connection of its own.
+    pub fn is_superseded(&self) -> bool {
+        self.link.state.with(|state| state.resumed > self.restarts)
+    }
 }
 
 impl Link {
-    pub fn new(initiator: Initiator, daemon: u64) -> Self {
+    pub fn new(initiator: Initiator) -> Self {
         Self {
             initiator,
-            daemon,
             state: Shared::default(),
             readable: Signal::default(),
+            requested: Signal::default(),
             changed: Signal::default(),
         }
     }
@@ -112,19 +134,19 @@ impl Link {
     pub fn kill_server(&self) {
         self.state.with(|state| {
             state.restarts += 1;
-            state.owes_resume = true;
             state.events.clear();
         });
     }
 
     /// Queues a request for the lock manager. Returns false if the socket is closed at either end.
     pub fn send(&self, request: &ClientRequest) -> bool {
+        self.requested.notify_all();
         self.state.with(|state| {
-            let is_open: bool = state.is_open();
+            let is_open = state.is_open();
             if matches!(request, ClientRequest::Resume(_)) {
-                (state.owes_resume, state.unread_resumes) = (false, state.unread_resumes + 1);
+                state.resumed = state.restarts;
             }
-            state.requests.extend(is_open.then(|| request.clone()));
+            state.requests.extend(is_open.then(|| (state.restarts, request.clone())));
             is_open
         })
     }
@@ -139,19 +161,21 @@ impl Link {
         })
     }
 
-    /// Closes the mount's end of the socket. Returns false if it was closed already.
-    pub fn close(&self) -> bool {
+    /// Closes the mount's end of the socket.
+    pub fn close(&self) {
+        self.requested.notify_all();
         self.readable.notify_all();
         self.changed.notify_all();
         self.state.with(|state| {
             state.has_left |= state.has_valid_locks();
-            !std::mem::replace(&mut state.is_closed, true)
-        })
+            state.is_closed = true;
+        });
     }
 
     /// Closes the lock manager's end of the socket.
     pub fn hang_up(&self) {
         self.state.with(|state| state.is_hung_up = true);
+        self.requested.notify_all();
         self.readable.notify_all();
         self.changed.notify_all();
     }
@@ -159,24 +183,6 @@ impl Link {
     /// Keeps the destructors of a killed process from affecting the simulation.
     pub fn kill(&self) {
         self.state.with(|state| state.is_killed = true);
-    }
-
-    /// The oldest request that the lock manager has not read.
-    pub fn take_request(&self) -> Option<ClientRequest> {
-        self.state.with(|state| {
-            let request: ClientRequest = state.requests.pop_front()?;
-            state.unread_resumes -= u64::from(matches!(request, ClientRequest::Resume(_)));
-            Some(request)
-        })
-    }
-
-    pub fn deliver(&self, event: ClientEvent) {
-        self.state.with(|state| {
-            if state.is_open() && !state.owes_resume && state.unread_resumes == 0 {
-                state.events.push_back(event);
-            }
-        });
-        self.readable.notify_all();
     }
 
     pub fn set_lease(&self, until_ns: u64) {

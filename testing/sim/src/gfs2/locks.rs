@@ -47,7 +47,7 @@ impl LockWatch {
         String::from_utf8_lossy(name).split_whitespace().collect::<Vec<_>>().join("/")
     }
 
-    /// Notes a request that has reached a lock manager.
+    /// Notes a request that a mount has sent.
     pub fn note_request(&mut self, link: &Arc<Link>, request: &ClientRequest) {
         let mount: u64 = link.initiator.mount;
         let (id, wanted, flags, lvb): (LockId, Mode, Flags, &Lvb) = match request {
@@ -73,6 +73,13 @@ impl LockWatch {
         lock.reads_lvb = flags.has(Flags::VALBLK) && wanted > lock.mode;
         lock.mode =
             if flags.has(Flags::CONVDEADLK) && wanted > lock.mode { Mode::Nl } else { lock.mode.min(wanted) };
+    }
+
+    /// The lock manager drops the requests of a dead server that it has not read when the next one resumes.
+    pub fn forget_values_of(&mut self, link: &Arc<Link>) {
+        for resource in self.resources.values_mut() {
+            resource.lvb.take_if(|(_, by)| Arc::ptr_eq(by, link));
+        }
     }
 
     /// Notes and checks an event that a lock manager sends to a mount.

@@ -3,16 +3,18 @@
 
 use std::sync::Arc;
 
+use cluster_api::dlm::admin::{Reply, Request};
+use cluster_conf::DLM_PORT;
+use cluster_node::Daemon;
+
 use super::link::{Command, DiskFault, Link};
 use super::mount::LOCKSPACE;
-use super::stack::Event;
 use super::workload::Kind;
 use super::{World, audit};
 use crate::cluster::faults::{
-    cut_one_link, cut_one_way, packet_loss, partition, pause, power_cut, power_cut_all, random_machine,
+    Faulty, cut_one_link, cut_one_way, heal_network, packet_loss, partition, pause, power_cut, power_cut_all,
+    random_machine,
 };
-use crate::cluster::scenario::heal_all;
-use crate::cluster::world::WorldEvent;
 use crate::world::{MS, S};
 
 /// A function that injects one fault into the simulated cluster.
@@ -65,11 +67,14 @@ const GROUPS_MAX: u64 = 10;
 /// `world.fault`.
 pub fn run(world: &mut World) {
     world.trace(|| format!("{:?}", world.workload.site.plan));
-    for at in 0..world.machines.len() {
+    for at in 0..world.machine_count() {
         let delay = if world.rng.chance(70) { 0 } else { world.rng.within(0, 3 * S) };
-        world.schedule(delay, WorldEvent::Boots { at });
+        world.boot_after(delay, at);
     }
-    let token = world.config.token.as_nanos() as u64;
+    world.layout.nodes.clone().into_iter().for_each(|at| world.mount_after(0, at));
+    let (token, failure_percent) = (world.token_ns(), world.rng.pick(&[0, 0, 60]));
+    world.rack.power_switch.with(|switch| switch.failure_percent = failure_percent);
+    world.rack.quorum_disk_stall_ns.with(|stall| *stall = 4 * token);
     if world.rng.chance(15) {
         run_into_recovery(world, token);
         inject(world);
@@ -90,8 +95,7 @@ pub fn run(world: &mut World) {
         let pause = world.rng.within(0, 3 * token);
         world.run_until(pause, |_| false);
         if world.rng.chance(40) {
-            world.trace(|| "the network is healed".into());
-            world.network.heal();
+            heal_network(world);
         }
     }
     if world.fault.is_none() {
@@ -101,14 +105,15 @@ pub fn run(world: &mut World) {
 
 /// Splits the network a few times, each time for long enough that one side takes over the other's locks.
 pub fn run_partitions(world: &mut World) {
-    (0..world.machines.len()).for_each(|at| world.schedule(0, WorldEvent::Boots { at }));
-    let token: u64 = world.config.token.as_nanos() as u64;
+    (0..world.machine_count()).for_each(|at| world.boot_after(0, at));
+    world.layout.nodes.clone().into_iter().for_each(|at| world.mount_after(0, at));
+    let token = world.token_ns();
     for _ in 0..3 {
         world.run_until(6 * token, |_| false);
         partition(world);
         begin_round(world);
         world.run_until(6 * token, |_| false);
-        world.network.heal();
+        heal_network(world);
     }
 }
 
@@ -151,7 +156,7 @@ fn kill_daemon(world: &mut World) {
     let at = random_machine(world);
     world.kill(at);
     let delay = world.rng.pick(&[10 * MS, S]);
-    world.schedule(delay, WorldEvent::Boots { at });
+    world.boot_after(delay, at);
 }
 
 /// Cuts a node's power just after one of the next disk writes, which is usually in the middle of a commit, a
@@ -160,20 +165,20 @@ fn cut_writer(world: &mut World) {
     let at: usize = run_until_write(world);
     world.power_off(at);
     let delay: u64 = world.rng.pick(&[10 * MS, S]);
-    world.schedule(delay, WorldEvent::Boots { at });
+    world.boot_after(delay, at);
 }
 
 /// Runs until one of the next disk writes has completed, and returns the node that made it.
 fn run_until_write(world: &mut World) -> usize {
     let bound: u64 = world.rng.pick(&[4, 20]);
     let writes: u64 = world.workload.site.progress().writes + 1 + world.rng.below(bound);
-    let token: u64 = world.config.token.as_nanos() as u64;
+    let token = world.token_ns();
     world.run_until(token, |world| world.workload.site.progress().writes >= writes);
     world.workload.site.progress().last_writer
 }
 
 fn random_node(world: &mut World) -> usize {
-    world.rng.within(1, world.machines.len() as u64) as usize
+    world.rng.within(1, world.machine_count() as u64) as usize
 }
 
 /// Kills a random node's mount without a clean unmount.
@@ -191,7 +196,7 @@ fn fail_disk(world: &mut World) {
 
 /// Kills a few FUSE servers in a row: often one that has just written, or one that is resuming.
 fn kill_servers(world: &mut World) {
-    let token: u64 = world.config.token.as_nanos() as u64;
+    let token = world.token_ns();
     let mut at: usize = random_node(world);
     loop {
         if world.rng.chance(40) {
@@ -228,20 +233,21 @@ fn give(world: &mut World, command: Command) {
 /// Breaks a random node's DLM connections, losing the packets in flight.
 fn break_connections(world: &mut World) {
     let at = random_machine(world);
-    world.trace(|| format!("{at} loses its connections"));
-    let connections = world.workload.daemons[at].as_ref().map(|daemon| daemon.connections.clone());
-    connections.into_iter().flatten().for_each(|connection| world.disconnect(&connection));
+    world.sever(at, DLM_PORT);
 }
 
 /// Ends all simulated faults, then checks that every node finishes its calls and unmounts, leaving a consistent
 /// disk.
 fn settle(world: &mut World, token: u64) {
-    heal_all(world);
+    heal_network(world);
+    world.rack.power_switch.with(|switch| switch.failure_percent = 0);
+    (0..world.machine_count()).for_each(|at| world.boot_after(0, at));
     world.workload.links().for_each(|link| link.set_disk_fault(None));
     world.workload.links().filter(|link| link.has_disk_error()).for_each(|link| link.give(Command::Unmount));
     world.workload.site.progress.with(|progress| progress.is_finishing = true);
     begin_round(world);
-    let deadline: u64 = world.time() + SETTLE_TOKENS * token * world.nodes().len() as u64 + SETTLE_CALLS_NS;
+    let deadline: u64 =
+        world.time() + SETTLE_TOKENS * token * world.layout.nodes.len() as u64 + SETTLE_CALLS_NS;
     let mut finished: Result<bool, String> = Ok(false);
     while finished == Ok(false) && world.fault.is_none() {
         finished = finish(world, token, deadline);
@@ -251,7 +257,7 @@ fn settle(world: &mut World, token: u64) {
     }
     if let Err(why) = finished {
         trace_state(world);
-        let tasks: String = world.workload.scheduler.describe(None);
+        let tasks: String = world.scheduler.describe(None);
         world.fault = Some(format!("all faults have ended, but {why}:\n{tasks}"));
     } else if let Err(damage) = audit::check(&world.workload.site) {
         world.fault = Some(format!("the disk is wrong after the last unmount: {}", damage.0));
@@ -262,10 +268,10 @@ fn settle(world: &mut World, token: u64) {
 /// late effect of a fault or a slow witness disk can cause.
 fn finish(world: &mut World, token: u64, deadline: u64) -> Result<bool, String> {
     world.workload.is_unmounting = false;
-    for at in world.nodes() {
-        world.schedule(0, WorldEvent::Workload(Event::Mounts { at }));
+    for at in world.layout.nodes.clone() {
+        world.mount_after(0, at);
     }
-    let nodes: usize = world.nodes().len();
+    let nodes: usize = world.layout.nodes.len();
     // Silence for this long shows that the scans for unlinked inodes have ended.
     let silence_ns: u64 = (nodes as u64 + GROUPS_MAX) * SCAN_INTERVAL_NS;
     wait(world, token, deadline, "the nodes do not finish their calls", |world| {
@@ -275,7 +281,7 @@ fn finish(world: &mut World, token: u64, deadline: u64) -> Result<bool, String> 
     })?;
     let failed_mounts: u64 = world.workload.failed_mounts;
     world.workload.is_unmounting = true;
-    for at in world.nodes() {
+    for at in world.layout.nodes.clone() {
         let link: Option<Arc<Link>> = world.workload.mounts[at].as_ref().map(|mount| Arc::clone(&mount.link));
         link.into_iter().for_each(|link| link.give(Command::Unmount));
         let stagger_ns: u64 = world.rng.pick(&[0, 0, MS, 50 * MS]);
@@ -284,9 +290,14 @@ fn finish(world: &mut World, token: u64, deadline: u64) -> Result<bool, String> 
     wait(world, token, deadline, "the nodes do not finish unmounting", |world| {
         world.workload.links().count() == 0
     })?;
-    wait(world, token, deadline, "a lock manager still has state", |world| {
-        world.workload.daemons.iter().flatten().all(|daemon| daemon.manager.is_idle())
-    })?;
+    for at in world.layout.nodes.clone() {
+        while world.ask(at, Daemon::has_idle_lock_manager) == Some(false) {
+            let now = world.time();
+            wait(world, token, deadline, "a lock manager still has state", |world| {
+                world.time() > now + token
+            })?;
+        }
+    }
     Ok(world.workload.failed_mounts == failed_mounts)
 }
 
@@ -307,16 +318,17 @@ fn wait(
 }
 
 /// Prints the tasks' stacks and the nodes' locks to the trace, for diagnosing a hang.
-fn trace_state(world: &World) {
-    world.trace(|| format!("the tasks:\n{}", world.workload.scheduler.describe(Some("crates/gfs2/fs/src/"))));
-    for at in world.nodes() {
-        let Some(daemon) = &world.workload.daemons[at] else { continue };
-        world.trace(|| format!("{at}: {:?}", daemon.manager.status()));
-        for resource in daemon.manager.resources(LOCKSPACE).unwrap_or_default() {
+fn trace_state(world: &mut World) {
+    world.trace(|| format!("the tasks:\n{}", world.scheduler.describe(Some("crates/gfs2/fs/src/"))));
+    for at in world.layout.nodes.clone() {
+        let status = world.ask(at, |daemon| daemon.handle_lock_request(Request::Status));
+        world.trace(|| format!("{at}: {status:?}"));
+        let locks =
+            world.ask(at, |daemon| daemon.handle_lock_request(Request::Resources(LOCKSPACE.to_owned())));
+        let Some(Reply::Resources(resources)) = locks else { continue };
+        for resource in resources {
             let (name, master) = (String::from_utf8_lossy(&resource.name), resource.master);
             world.trace(|| format!("{at}: {name}, master {master:?}: {:?}", resource.locks));
         }
-        let unacked: Vec<_> = daemon.manager.nodes_with_unacked().collect();
-        world.trace(|| format!("{at} waits for ACKs from {unacked:?}"));
     }
 }

@@ -2,22 +2,25 @@
 
 use std::sync::Arc;
 
+use cluster_engine::dlm::{ClientEvent, ClientRequest};
 use threads::simulation::now_ns;
 
 use super::disk::Disk;
 use super::history::History;
-use super::link::Link;
+use super::link::{Lifeline, Link};
 use super::mount::file_locks::HeldFileLock;
 use super::plan::Plan;
-use super::shared::Shared;
+use crate::shared::Shared;
 
-/// Something that a mount's task did, to which the simulation must react.
+/// Something that a task did, to which the simulation must react.
 #[derive(Debug)]
 pub enum Notice {
     /// The mount has sent a request to its lock manager.
-    Sent(Arc<Link>),
-    /// The mount has closed its socket.
-    Closed(Arc<Link>),
+    Sent(Arc<Link>, ClientRequest),
+    /// The lock manager has written to the connection of one of the mount's servers.
+    Answered(Lifeline, ClientEvent),
+    /// It has shut that connection down.
+    HungUp(Lifeline),
     /// The mount's process exits, after a clean unmount if the flag is set.
     Exits(Arc<Link>, bool),
     Fault(String),

@@ -9,7 +9,7 @@ use gfs2_tools::make::{self, JOURNAL_MIB_MIN, NewFileSystem};
 use threads::simulation::{Scheduler, Timing};
 
 use super::image::{Image, ImageDevice};
-use super::shared::Shared;
+use crate::shared::Shared;
 
 /// The users that own the workload's files. Each has a group with the same number.
 pub const USERS: [u32; 2] = [1, 2];

@@ -202,11 +202,6 @@ impl Device {
         }
     }
 
-    /// Whether the agent's metadata marks its action `on` with `automatic` or `on_target`.
-    pub fn has_on_flag(&self, flag: &str) -> bool {
-        self.metadata().is_some_and(|metadata| metadata.action("on").is_some_and(|on| on.has_flag(flag)))
-    }
-
     /// Runs `reboot`, `off` or `on` for a node. `timeout` applies unless the device has its own.
     ///
     /// # Errors

@@ -4,15 +4,15 @@
 //! be replayed on this or another connection.
 
 use std::io::{self, Read, Write};
-use std::net::{Shutdown, TcpStream};
 use std::sync::Arc;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tls::{Encryptor, Reader, Stream};
+use tls::Encryptor;
 
 use crate::admission::Ticket;
-use crate::peer_tls::Side;
+use crate::host::{Socket, SocketIo};
+use crate::peer_tls::{Connection, Side};
 use crate::wire::Codec;
 
 /// The largest message: enough for a CIB with several thousand resources.
@@ -28,13 +28,14 @@ struct Direction {
 }
 
 pub struct ChannelSender {
-    socket: TcpStream,
+    socket: SocketIo,
     encryptor: Encryptor,
     direction: Direction,
 }
 
 pub struct ChannelReceiver {
-    reader: Reader,
+    socket: Arc<dyn Socket>,
+    reader: Box<dyn Read + Send>,
     direction: Direction,
     /// Held until the caller's first valid message.
     ticket: Option<Ticket>,
@@ -42,23 +43,25 @@ pub struct ChannelReceiver {
 
 /// `greetings` are the client's and then the server's.
 pub(super) fn split(
-    stream: Stream,
+    Connection { socket, encryptor, reader }: Connection,
     codec: &Arc<Codec>,
     greetings: &[u8],
     side: Side,
     ticket: Option<Ticket>,
-) -> io::Result<(ChannelSender, ChannelReceiver)> {
+) -> (ChannelSender, ChannelReceiver) {
     let direction = |from_client: bool| Direction {
         codec: Arc::clone(codec),
         associated_data: [greetings, &[u8::from(from_client)]].concat(),
         count: 0,
     };
-    let (encryptor, reader): (Encryptor, Reader) = stream.split()?;
-    let socket: TcpStream = reader.socket().try_clone()?;
-    Ok((
-        ChannelSender { socket, encryptor, direction: direction(side == Side::Client) },
-        ChannelReceiver { reader, direction: direction(side == Side::Server), ticket },
-    ))
+    (
+        ChannelSender {
+            socket: SocketIo(Arc::clone(&socket)),
+            encryptor,
+            direction: direction(side == Side::Client),
+        },
+        ChannelReceiver { socket, reader, direction: direction(side == Side::Server), ticket },
+    )
 }
 
 impl Direction {
@@ -86,12 +89,11 @@ impl ChannelSender {
 
     /// Shuts down both directions, which wakes any thread blocked on either.
     pub fn shutdown(&self) {
-        let _ = self.socket.shutdown(Shutdown::Both);
+        self.socket.0.shutdown();
     }
 
-    /// Duplicates the socket, so that another thread can shut the channel down.
-    pub fn clone_stream(&self) -> io::Result<TcpStream> {
-        self.socket.try_clone()
+    pub fn socket(&self) -> &Arc<dyn Socket> {
+        &self.socket.0
     }
 }
 
@@ -124,6 +126,6 @@ impl ChannelReceiver {
     /// # Errors
     /// If the socket option cannot be set.
     pub fn clear_read_timeout(&self) -> io::Result<()> {
-        self.reader.socket().set_read_timeout(None)
+        self.socket.set_read_timeout(None)
     }
 }

@@ -4,8 +4,9 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::PoisonError;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use threads::Instant;
 use tls::Mode;
 
 use super::Channels;
@@ -31,7 +32,7 @@ impl Channels {
                     .then(|| (peers, Instant::now()));
                 *self.surveyed.lock().unwrap_or_else(PoisonError::into_inner) = found;
             }
-            std::thread::sleep(INTERVAL);
+            threads::sleep(INTERVAL);
         }
     }
 }

@@ -1,9 +1,8 @@
-use std::net::TcpListener;
 use std::path::Path;
 use std::sync::mpsc;
 
 use super::*;
-use crate::admission::{self, Admission};
+use crate::host::System;
 
 /// A node whose certificate is self-signed, and shared by all nodes of the same `cluster`.
 fn node(root: &Path, cluster: &str, mode: Mode, key: Option<u8>) -> Channels {
@@ -16,6 +15,7 @@ fn node(root: &Path, cluster: &str, mode: Mode, key: Option<u8>) -> Channels {
         std::fs::copy(&shared, directory.join(file)).unwrap();
     }
     Channels::new(
+        Arc::new(System::default()),
         Arc::new(Codec::new(Default::default(), key.map(|key| [key; 32]))),
         Box::leak(NodeTls::new(directory).into()),
     )
@@ -23,16 +23,20 @@ fn node(root: &Path, cluster: &str, mode: Mode, key: Option<u8>) -> Channels {
 
 /// Whether an exchange has used TLS, or `None` if the server has received no message.
 fn exchange(client: Channels, server: Channels) -> Option<bool> {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let (address, large) = (listener.local_addr().unwrap(), "x".repeat(100_000));
+    let listener = server.network.listen(([127, 0, 0, 1], 0).into()).unwrap();
+    let (address, large) = (listener.address(), "x".repeat(100_000));
     let sent = large.clone();
     let caller = std::thread::spawn(move || {
-        let mut channel = client.handshake(TcpStream::connect(address)?, Side::Client, None)?;
+        let mut channel = client.handshake(
+            client.network.connect(Source::Any, address, CONNECT_TIMEOUT)?,
+            Side::Client,
+            None,
+        )?;
         channel.to.send(&"first")?;
         channel.to.send(&sent)?;
         channel.from.receive::<String>()
     });
-    let ((socket, from), (done, accepted)) = (admission::accept(&listener).unwrap(), mpsc::channel());
+    let ((socket, from), (done, accepted)) = (listener.accept().unwrap(), mpsc::channel());
     Arc::new(Admission::default())
         .spawn(socket, from, move |socket, ticket| _ = done.send(server.accept(socket, ticket)));
     let mut channel = accepted.recv().unwrap().ok()?;

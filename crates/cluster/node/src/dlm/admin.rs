@@ -1,15 +1,15 @@
 //! Administration of the lock manager: start, stop, `dlm_tool join` and `leave`, and status queries.
 
 use std::io;
-use std::net::{IpAddr, TcpListener};
-use std::sync::{Arc, MutexGuard, PoisonError};
-use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::net::IpAddr;
+use std::sync::{Arc, PoisonError};
+use std::time::Duration;
 
 use cluster_api::dlm::ClientRequest;
 use cluster_api::dlm::admin::{LockspaceStatus, PlockStatus, Reply, Request};
 use cluster_format::NodeId;
-use control::{ControlError, Server};
+use control::ControlError;
+use threads::{Instant, JoinHandle, MutexGuard};
 
 use super::controld::{ClusterInfo, ClusterInfoError, GroupState, UnfenceError, unfence};
 use super::protocol::ProtocolError;
@@ -79,8 +79,8 @@ impl DlmService {
         if self.is_running() {
             return Ok(());
         }
-        let info: Option<ClusterInfo> = self.settings.as_ref().map(ClusterInfo::read).transpose()?;
-        self.settings.iter().try_for_each(|settings| unfence(&settings.fencing, self.me))?;
+        let info: Option<ClusterInfo> = self.settings().map(ClusterInfo::read).transpose()?;
+        self.settings().iter().try_for_each(|settings| unfence(&settings.fencing, self.me))?;
         let groups: Option<GroupState> = info.as_ref().map(GroupState::new).transpose()?;
         let mut state = self.state();
         if state.run.is_some() {
@@ -89,40 +89,39 @@ impl DlmService {
         state.addresses.extend(info.iter().map(|info| (self.me, vec![info.address])));
         let (own, port) = (state.addresses.get(&self.me).into_iter().flatten(), self.port());
         let listeners = own.clone().map(|address| {
-            crate::admission::listen((*address, port).into())
-                .map(Arc::new)
-                .map_err(|source| AdminError::Listen { address: *address, port, source })
+            self.host.listen((*address, port).into()).map_err(|source| AdminError::Listen {
+                address: *address,
+                port,
+                source,
+            })
         });
-        let mut listeners: Vec<Arc<TcpListener>> = listeners.collect::<Result<_, _>>()?;
+        let mut listeners = listeners.collect::<Result<Vec<_>, _>>()?;
         listeners.extend(own.filter_map(|address| self.bind_tls_port(*address)));
-        let clients = Server::bind(&cluster_conf::dlm_client_socket())?;
+        let dlm = Arc::clone(self);
+        let stop_clients =
+            self.host.serve_lock_clients(Box::new(move |pid, socket| dlm.serve_client(pid, socket)))?;
         state.runs += 1;
         let number = state.runs;
         (state.groups, state.was_abandoned) = (groups, false);
         info.iter().for_each(|info| state.reachability = Reachability::new(info.token, info.consensus));
         let corosync_thread: Option<JoinHandle<()>> =
-            self.settings.clone().zip(info).map(|(settings, info)| {
+            self.settings().cloned().zip(info).map(|(settings, info)| {
                 let dlm: Arc<Self> = Arc::clone(self);
-                std::thread::spawn(move || dlm.follow_corosync(number, &settings, info.token))
+                threads::spawn_joinable("corosync", move || {
+                    dlm.follow_corosync(number, &settings, info.token)
+                })
             });
-        state.run = Some(Running {
-            number,
-            listeners: listeners.clone(),
-            clients: clients.stopper(),
-            corosync_thread,
-        });
+        state.run = Some(Running { number, listeners: listeners.clone(), stop_clients, corosync_thread });
         state.log_event("the lock manager has started".to_owned());
         drop(state);
         for listener in listeners {
             let dlm = Arc::clone(self);
-            std::thread::spawn(move || dlm.listen(&listener));
+            threads::spawn(move || dlm.listen(&*listener));
         }
         let dlm = Arc::clone(self);
-        std::thread::spawn(move || clients.serve_streams(|peer, stream| dlm.serve_client(peer.pid, stream)));
-        let dlm = Arc::clone(self);
-        std::thread::spawn(move || dlm.run_timers(number));
+        threads::spawn(move || dlm.run_timers(number));
         let dlm: Arc<Self> = Arc::clone(self);
-        std::thread::spawn(move || dlm.upgrade_connections(number));
+        threads::spawn(move || dlm.upgrade_connections(number));
 
         Ok(())
     }
@@ -163,7 +162,7 @@ impl DlmService {
         let corosync_thread: Option<JoinHandle<()>> = state.end_run();
         drop(state);
         if let Some(thread) = corosync_thread {
-            thread.join().expect("a panic ends the process");
+            thread.join();
         }
         Ok(())
     }
@@ -191,7 +190,7 @@ impl DlmService {
         match self.drive_groups(&mut state, |controld, step| controld.acknowledge_fencing(node, step)) {
             Some(true) => Ok(()),
             Some(false) => Err(AdminError::NoFencingNeeded(node)),
-            None if self.settings.is_some() => Err(AdminError::NotRunning),
+            None if self.is_on_corosync() => Err(AdminError::NotRunning),
             None => Err(AdminError::NotOnCorosync),
         }
     }

@@ -1,8 +1,6 @@
 //! The connections of local DLM clients.
 
 use std::io::{self, BufRead, BufReader, Read};
-use std::os::fd::OwnedFd;
-use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,13 +10,14 @@ use control::frame;
 
 use super::send_queue::SendQueue;
 use super::{DlmService, State};
+use crate::host::Socket;
 
 /// How soon the thread of an idle client notices that it is to stop.
 const READ_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// A client's socket. Its read timeout counts only between requests.
 struct Requests {
-    stream: UnixStream,
+    stream: Arc<dyn Socket>,
     may_time_out: bool,
 }
 
@@ -29,7 +28,7 @@ fn is_timeout(why: &io::Error) -> bool {
 impl Read for Requests {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         loop {
-            match self.stream.read(buffer) {
+            match self.stream.receive(buffer) {
                 Err(why) if is_timeout(&why) && !self.may_time_out => {}
                 result => return result,
             }
@@ -39,7 +38,7 @@ impl Read for Requests {
 
 impl DlmService {
     /// Handles a client's requests until it disconnects, then releases its locks.
-    pub(super) fn serve_client(self: &Arc<Self>, pid: u32, stream: UnixStream) {
+    pub(super) fn serve_client(self: &Arc<Self>, pid: u32, stream: Arc<dyn Socket>) {
         let mut state = self.state();
         let number = state.allocate_id();
         let Ok(queue) = state.add_client(number, pid, &stream) else { return };
@@ -64,7 +63,7 @@ impl DlmService {
         self: &Arc<Self>,
         mut number: ClientId,
         queue: SendQueue,
-        stream: UnixStream,
+        stream: Arc<dyn Socket>,
     ) {
         let mut incoming = BufReader::new(Requests { stream, may_time_out: false });
         while let Some(bytes) = self.next_request(&mut incoming) {
@@ -151,10 +150,10 @@ impl State {
         &mut self,
         client: ClientId,
         pid: u32,
-        stream: &UnixStream,
+        stream: &Arc<dyn Socket>,
     ) -> io::Result<SendQueue> {
         stream.set_read_timeout(Some(READ_TIMEOUT))?;
-        let queue = SendQueue::new(Arc::new(OwnedFd::from(stream.try_clone()?)));
+        let queue = SendQueue::new(Arc::clone(stream));
         self.clients.insert(client, queue.clone());
         self.pids.insert(client, pid);
         Ok(queue)

@@ -3,21 +3,18 @@
 //! TLS has a port of its own, because the kernel's DLM and release 0.1.0 take a handshake for a broken peer.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, Write};
-use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
-use std::os::fd::OwnedFd;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_format::NodeId;
 use logging::LogLimit;
-use rustix::net::sockopt::{Timeout, set_socket_timeout};
-use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, connect, socket_with};
-use tls::{Mode, Session, Stream};
+use tls::{Mode, Session};
 
 use super::{DlmService, State};
-use crate::admission;
-use crate::peer_tls::{Side, is_refusal};
+use crate::host::{Listener, Socket, Source};
+use crate::peer_tls::{Connection, Side, is_refusal};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -25,29 +22,17 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The interval at which the peers that are connected without TLS are offered it.
 const UPGRADE_INTERVAL: Duration = Duration::from_secs(2);
 
-fn connect_from(source: Option<IpAddr>, target: SocketAddr) -> io::Result<TcpStream> {
-    let Some(source) = source else { return TcpStream::connect_timeout(&target, CONNECT_TIMEOUT) };
-    let family: AddressFamily = if target.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
-    let socket: OwnedFd = socket_with(family, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;
-    bind(&socket, &SocketAddr::new(source, 0))?;
-    // The send timeout also limits connect(2).
-    set_socket_timeout(&socket, Timeout::Send, Some(CONNECT_TIMEOUT))?;
-    connect(&socket, &target)?;
-    set_socket_timeout(&socket, Timeout::Send, None)?;
-    Ok(socket.into())
-}
-
 impl DlmService {
     fn tls_port(&self) -> u16 {
         self.port().wrapping_add(1)
     }
 
     /// A failure does not stop the lock manager, because a node without TLS does not need the port.
-    pub(super) fn bind_tls_port(&self, address: IpAddr) -> Option<Arc<TcpListener>> {
+    pub(super) fn bind_tls_port(&self, address: IpAddr) -> Option<Arc<dyn Listener>> {
         let address: SocketAddr = (address, self.tls_port()).into();
         let warn =
             |error: &io::Error| tracing::warn!(%address, %error, "the DLM cannot listen for TLS connections");
-        admission::listen(address).inspect_err(warn).ok().map(Arc::new)
+        self.host.listen(address).inspect_err(warn).ok()
     }
 
     /// Takes up a changed list of nodes, links or `token` timeout. Open connections stay.
@@ -60,27 +45,25 @@ impl DlmService {
         state.reachability.set_timeouts(token, Duration::ZERO);
         let before = std::mem::replace(&mut state.addresses, addresses).remove(&self.me).unwrap_or_default();
         let Some(run) = &mut state.run else { return };
-        let is_gone =
-            |listener: &mut Arc<TcpListener>| listener.local_addr().is_ok_and(|it| !own.contains(&it.ip()));
-        run.listeners.extract_if(.., is_gone).for_each(|listener| admission::stop(&listener));
+        let is_gone = |listener: &mut Arc<dyn Listener>| !own.contains(&listener.address().ip());
+        run.listeners.extract_if(.., is_gone).for_each(|listener| listener.stop());
         for address in own.iter().filter(|address| !before.contains(address)) {
             let warn =
                 |error: &io::Error| tracing::warn!(%address, %error, "the DLM cannot listen on a new link");
-            let plain =
-                admission::listen((*address, self.port()).into()).inspect_err(warn).ok().map(Arc::new);
+            let plain = self.host.listen((*address, self.port()).into()).inspect_err(warn).ok();
             for listener in plain.into_iter().chain(self.bind_tls_port(*address)) {
                 run.listeners.push(Arc::clone(&listener));
                 let dlm = Arc::clone(self);
-                std::thread::spawn(move || dlm.listen(&listener));
+                threads::spawn(move || dlm.listen(&*listener));
             }
         }
     }
 
     /// Accepts connections from other nodes until the socket is shut down.
-    pub(super) fn listen(self: &Arc<Self>, listener: &TcpListener) {
-        let is_tls_port: bool = listener.local_addr().is_ok_and(|own| own.port() == self.tls_port());
+    pub(super) fn listen(self: &Arc<Self>, listener: &dyn Listener) {
+        let is_tls_port = listener.address().port() == self.tls_port();
         let refusals: LogLimit = LogLimit::new();
-        while let Some((mut socket, caller)) = admission::accept(listener) {
+        while let Some((socket, caller)) = listener.accept() {
             let is_caller =
                 |(node, addresses): (&NodeId, &Vec<IpAddr>)| addresses.contains(&caller).then_some(*node);
             let found: Option<NodeId> = self.state().addresses.iter().find_map(is_caller);
@@ -92,26 +75,24 @@ impl DlmService {
             };
             let dlm: Arc<Self> = Arc::clone(self);
             match (is_tls_port, self.tls.mode()) {
-                (true, Mode::Off) => _ = socket.write(&Session::MISMATCH_ALERT),
+                (true, Mode::Off) => _ = socket.send(&Session::MISMATCH_ALERT, false),
                 (false, Mode::Required) => self.tls.failed(caller, &tls::Error::PeerInClear),
                 (true, _) => self.admission.spawn(socket, caller, move |socket, ticket| {
-                    let secured: io::Result<Stream> = dlm.secure(socket, Side::Server);
+                    let secured = dlm.secure(socket, Side::Server);
                     drop(ticket);
-                    let _ = secured.and_then(|stream| dlm.serve_connection(node, stream, None));
+                    let _ = secured.map(|connection| dlm.serve_connection(node, connection, None));
                 }),
                 (false, _) => self.admission.spawn(socket, caller, move |socket, ticket| {
-                    let _ = Stream::new(socket, None)
-                        .and_then(|stream| dlm.serve_connection(node, stream, Some(ticket)));
+                    dlm.serve_connection(node, Connection::in_clear(socket), Some(ticket));
                 }),
             }
         }
     }
 
-    fn secure(&self, socket: TcpStream, side: Side) -> io::Result<Stream> {
-        socket.set_nodelay(true)?;
+    fn secure(&self, socket: Arc<dyn Socket>, side: Side) -> io::Result<Connection> {
         socket.set_read_timeout(Some(HANDSHAKE_TIMEOUT))?;
-        let stream: Stream = self.tls.handshake(socket, side)?;
-        stream.socket().set_read_timeout(None).map(|()| stream)
+        let connection = self.tls.handshake(socket, side)?;
+        connection.socket.set_read_timeout(None).map(|()| connection)
     }
 
     /// Starts connecting to `node` in the background, unless an attempt is in progress.
@@ -126,23 +107,25 @@ impl DlmService {
         let dlm: Arc<Self> = Arc::clone(self);
         let addresses: Vec<IpAddr> = state.addresses.get(&node).cloned().unwrap_or_default();
         // The kernel accepts a connection only from the address that Corosync has for this node.
-        let source: Option<IpAddr> =
-            self.settings.as_ref().and_then(|_| state.addresses.get(&self.me)?.first().copied());
-        std::thread::spawn(move || {
-            let stream: Option<Stream> =
+        let own = self.settings().and_then(|_| state.addresses.get(&self.me)?.first().copied());
+        let source = own.map_or(Source::Any, Source::Address);
+        threads::spawn(move || {
+            let connection =
                 addresses.into_iter().find_map(|address| dlm.dial(source, address, may_fall_back));
             dlm.state().connecting.remove(&(node, may_fall_back));
-            let _ = stream.map(|stream| dlm.serve_connection(node, stream, None));
+            connection.into_iter().for_each(|connection| dlm.serve_connection(node, connection, None));
         });
     }
 
-    fn dial(&self, source: Option<IpAddr>, peer: IpAddr, may_fall_back: bool) -> Option<Stream> {
+    fn dial(&self, source: Source, peer: IpAddr, may_fall_back: bool) -> Option<Connection> {
         let (mode, port): (Mode, u16) = (self.tls.mode(), self.tls_port());
         if mode != Mode::Off {
-            match connect_from(source, (peer, port).into())
+            match self
+                .host
+                .connect(source, (peer, port).into(), CONNECT_TIMEOUT)
                 .and_then(|socket| self.secure(socket, Side::Client))
             {
-                Ok(stream) => return Some(stream),
+                Ok(connection) => return Some(connection),
                 Err(why) if is_refusal(&why) => return None,
                 Err(why) if mode == Mode::Required => {
                     self.tls.failed(peer, &format_args!("port {port}: {why}"))
@@ -153,7 +136,7 @@ impl DlmService {
         if mode == Mode::Required || !may_fall_back {
             return None;
         }
-        Stream::new(connect_from(source, (peer, self.port()).into()).ok()?, None).ok()
+        self.host.connect(source, (peer, self.port()).into(), CONNECT_TIMEOUT).ok().map(Connection::in_clear)
     }
 
     /// Replaces connections in the clear while run number `run` lasts. Unless TLS is required, one is closed only
@@ -171,7 +154,7 @@ impl DlmService {
                 }
             }
             drop(state);
-            std::thread::sleep(UPGRADE_INTERVAL);
+            threads::sleep(UPGRADE_INTERVAL);
         }
     }
 }

@@ -7,7 +7,7 @@ mod notices;
 
 use std::net::IpAddr;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::sync::{Arc, MutexGuard};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use cluster_api::dlm::admin::ControldStatus;
@@ -143,7 +143,7 @@ impl DlmService {
             let answered_at: Option<Instant> = session.ping()?;
             let events: Vec<Event> = session.events()?;
             let addresses: Vec<(NodeId, IpAddr)> = session.resolve_addresses();
-            let mut state: MutexGuard<'_, State> = self.state();
+            let mut state = self.state();
             if !state.is_in_run(number) {
                 drop(state);
                 return session.groups.leave();

@@ -11,12 +11,11 @@ use cluster_api::dlm::admin::LockspaceStatus;
 use cluster_format::NodeId;
 use cluster_format::dlm::{Malformed, PACKET_BYTES_MAX, Packet};
 use logging::LogLimit;
-use tls::{Encryptor, Reader, Stream};
 
 use super::send_queue::SendQueue;
 use super::{DlmService, RETRY_INTERVAL, State};
 use crate::admission::Ticket;
-use crate::channel;
+use crate::peer_tls::Connection;
 
 /// The size of the receive buffer of each connection.
 const READ_BYTES: usize = 16 * PACKET_BYTES_MAX;
@@ -35,8 +34,13 @@ impl DlmService {
     pub(super) fn watch_peers(self: &Arc<Self>, state: &mut State) {
         let (is_on_corosync, may_lock) = (state.groups.is_some(), self.may_lock(state));
         let lockspaces: Vec<LockspaceStatus> = state.manager.status();
-        let recovering = lockspaces.iter().filter(|status| status.report.is_started && !status.is_running);
         let is_member = |node: &NodeId| lockspaces.iter().any(|status| status.report.members.contains(node));
+        // A node learns that it is the unreachable one only by trying all members.
+        let mut doubted = state.reachability.late().into_iter().chain(state.reachability.rejected());
+        let is_in_doubt = !is_on_corosync && doubted.any(|node| is_member(&node));
+        let recovering = lockspaces
+            .iter()
+            .filter(|status| status.report.is_started && (!status.is_running || is_in_doubt));
         let is_connected = |node: &NodeId| state.connections.values().any(|(peer, _)| peer == node);
         let unconnected: BTreeSet<NodeId> = recovering
             .flat_map(|status| status.report.members.iter().copied())
@@ -80,17 +84,13 @@ impl DlmService {
     pub(super) fn serve_connection(
         self: &Arc<Self>,
         node: NodeId,
-        stream: Stream,
+        Connection { socket, encryptor, reader }: Connection,
         ticket: Option<Ticket>,
-    ) -> io::Result<()> {
-        stream.socket().set_nodelay(true)?;
-        channel::enable_keepalive(stream.socket())?;
-        let (encryptor, reader): (Encryptor, Reader) = stream.split()?;
-        let queue: SendQueue =
-            SendQueue::encrypting(Arc::new(reader.socket().try_clone()?.into()), encryptor);
+    ) {
+        let queue = SendQueue::encrypting(socket, encryptor);
         let mut state = self.state();
         if state.run.is_none() || state.tls_connection(node).is_some() && !queue.uses_tls() {
-            return Ok(());
+            return;
         }
         if queue.uses_tls() {
             state.close_connections_in_clear(node);
@@ -123,14 +123,13 @@ impl DlmService {
                 state.offer_for_sending(other);
             }
         }
-        Ok(())
     }
 
     fn receive_packets(
         self: &Arc<Self>,
         node: NodeId,
         number: u64,
-        mut reader: Reader,
+        mut reader: Box<dyn Read + Send>,
         mut ticket: Option<Ticket>,
     ) -> Result<(), Malformed> {
         let (mut bytes, mut filled) = (vec![0; READ_BYTES], 0);

@@ -3,12 +3,22 @@
 //!
 //! Corosync's process groups show what runs on each node, also on nodes of release 0.1.0.
 
+use cluster_conf::DlmSettings;
 use cluster_format::NodeId;
 use cluster_format::controld::{LOCKSPACE_NAME_BYTES_MAX, lockspace_group};
 
 use super::controld::patiently;
 use crate::corosync::{CorosyncError, ProcessGroup};
 use crate::node::{CONTROLD_GROUP, DAEMON_GROUP};
+
+/// How the members of lockspaces are decided.
+pub enum Protocol {
+    /// By the cluster's coordinator.
+    Coordinated,
+    /// The same, where Corosync provides the membership, so that other nodes may have `dlm_controld`'s protocol.
+    CoordinatedOnCorosync,
+    Controld(DlmSettings),
+}
 
 /// Why this node must not join a lockspace.
 #[derive(Debug, thiserror::Error)]

@@ -1,9 +1,11 @@
 //! Lockspaces as `lockstep status` shows them.
 
-use std::net::IpAddr;
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
 
 use cluster_api::dlm::admin::LockspaceStatus;
 use cluster_engine::dlm::Manager;
+use cluster_format::NodeId;
 use observe::text::count;
 use observe::{Kind, Subject, condition, metric};
 
@@ -23,6 +25,28 @@ impl DlmService {
             }
         }
         subjects
+    }
+
+    /// Publishes the state of all lockspaces, which emits an event for each change.
+    pub(super) fn publish(&self, manager: &Manager) {
+        self.host.publish(Kind::Lockspace, &|| manager.status().iter().map(describe).collect());
+    }
+
+    /// The members of lockspaces whose lock managers have been unreachable for so long that a join would have given up,
+    /// each with a sentence.
+    pub fn stuck_peers(&self) -> BTreeMap<NodeId, String> {
+        let state = self.state();
+        let is_member = |node: &NodeId| state.reports.values().any(|report| report.members.contains(node));
+        let describe = |node| {
+            let address = state.addresses.get(&node)?.first()?;
+            Some((
+                node,
+                format!("{}: its lock manager does not answer", SocketAddr::new(*address, self.port())),
+            ))
+        };
+        let is_connected = |node: &NodeId| state.connections.values().any(|(peer, _)| peer == node);
+        let is_stuck = |node: &NodeId| !self.is_on_corosync() && is_member(node) && !is_connected(node);
+        state.reachability.rejected().into_iter().filter(is_stuck).filter_map(describe).collect()
     }
 
     fn late_peers(&self) -> Vec<IpAddr> {
@@ -55,11 +79,6 @@ impl DlmService {
         };
         manager.status().iter().map(counted).collect()
     }
-}
-
-/// Publishes the state of all lockspaces, which emits an event for each change.
-pub fn publish(manager: &Manager) {
-    observe::publish_all(Kind::Lockspace, manager.status().iter().map(describe).collect());
 }
 
 fn describe(space: &LockspaceStatus) -> Subject {

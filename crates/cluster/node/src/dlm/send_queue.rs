@@ -1,10 +1,12 @@
 //! Ordered writes to a socket that never block the caller.
 
-use std::os::fd::OwnedFd;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::io::{ErrorKind, Write};
+use std::sync::{Arc, PoisonError};
 
-use rustix::net::{SendFlags, Shutdown, send, shutdown};
+use threads::{Condvar, Mutex, MutexGuard};
 use tls::Encryptor;
+
+use crate::host::{Socket, SocketIo};
 
 /// [`SendQueue::wait_for_space`] blocks while more than this many bytes are queued.
 const BACKLOG_BYTES_MAX: usize = 1 << 20;
@@ -15,7 +17,7 @@ const BACKLOG_BYTES_MAX: usize = 1 << 20;
 pub struct SendQueue(Arc<Shared>);
 
 struct Shared {
-    socket: Arc<OwnedFd>,
+    socket: Arc<dyn Socket>,
     /// Used under the lock of `backlog`, which keeps the records in order.
     encryptor: Encryptor,
     backlog: Mutex<Backlog>,
@@ -31,11 +33,11 @@ struct Backlog {
 }
 
 impl SendQueue {
-    pub fn new(socket: Arc<OwnedFd>) -> Self {
+    pub fn new(socket: Arc<dyn Socket>) -> Self {
         Self::encrypting(socket, Encryptor::default())
     }
 
-    pub fn encrypting(socket: Arc<OwnedFd>, encryptor: Encryptor) -> Self {
+    pub fn encrypting(socket: Arc<dyn Socket>, encryptor: Encryptor) -> Self {
         Self(Arc::new(Shared { socket, encryptor, backlog: Mutex::default(), drained: Condvar::new() }))
     }
 
@@ -44,8 +46,8 @@ impl SendQueue {
     }
 
     /// The socket, unless data is still queued for it.
-    pub fn drained_socket(&self) -> Option<&OwnedFd> {
-        (!self.0.backlog().has_writer).then_some(&self.0.socket)
+    pub fn drained_socket(&self) -> Option<&dyn Socket> {
+        (!self.0.backlog().has_writer).then_some(&*self.0.socket)
     }
 
     pub fn is_same(&self, other: &Self) -> bool {
@@ -59,10 +61,9 @@ impl SendQueue {
         let Ok(bytes) = self.0.encryptor.encrypt(bytes) else { return self.shutdown() };
         let mut sent = 0;
         if !backlog.has_writer {
-            let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
-            sent = match send(&*self.0.socket, &bytes, flags) {
+            sent = match self.0.socket.send(&bytes, false) {
                 Ok(sent) => sent,
-                Err(rustix::io::Errno::AGAIN | rustix::io::Errno::INTR) => 0,
+                Err(why) if matches!(why.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => 0,
                 Err(_) => return,
             };
         }
@@ -72,7 +73,7 @@ impl SendQueue {
         backlog.bytes.extend_from_slice(&bytes[sent..]);
         if !std::mem::replace(&mut backlog.has_writer, true) {
             let shared = Arc::clone(&self.0);
-            std::thread::spawn(move || shared.write_backlog());
+            threads::spawn(move || shared.write_backlog());
         }
     }
 
@@ -85,7 +86,7 @@ impl SendQueue {
 
     /// Shuts down both directions of the socket, which also ends its reader thread.
     pub fn shutdown(&self) {
-        let _ = shutdown(&*self.0.socket, Shutdown::Both);
+        self.0.socket.shutdown();
     }
 }
 
@@ -104,14 +105,7 @@ impl Shared {
                 return;
             }
             drop(backlog);
-            let mut left = &bytes[..];
-            while !left.is_empty() {
-                match send(&*self.socket, left, SendFlags::NOSIGNAL) {
-                    Ok(sent) => left = &left[sent..],
-                    Err(rustix::io::Errno::INTR) => {}
-                    Err(_) => break,
-                }
-            }
+            let _ = SocketIo(Arc::clone(&self.socket)).write_all(&bytes);
         }
     }
 }
@@ -126,7 +120,7 @@ mod tests {
     #[test]
     fn sending_to_a_slow_reader_neither_blocks_nor_loses_data() {
         let (ours, mut theirs) = UnixStream::pair().unwrap();
-        let queue = SendQueue::new(Arc::new(ours.into()));
+        let queue = SendQueue::new(crate::host::SystemSocket::shared(ours));
         let sent: Vec<u8> = (0..3_000_000_u32).map(|byte| byte as u8).collect();
         sent.chunks(1000).for_each(|chunk| queue.send(chunk));
         let reader = std::thread::spawn(move || {

@@ -6,7 +6,6 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};
-use std::os::unix::net::UnixStream;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
@@ -17,6 +16,7 @@ use rustix::io::{FdFlags, dup, fcntl_setfd};
 use serde::{Deserialize, Serialize};
 
 use super::{DlmService, State};
+use crate::host::SystemSocket;
 
 /// More would take too much of the pause that the other nodes allow.
 const LOCKS_MAX: usize = 400_000;
@@ -32,6 +32,8 @@ pub struct LockSnapshot<M> {
     incarnations: BTreeMap<NodeId, u64>,
     /// Each with its process id, and its socket as the successor inherits it.
     clients: BTreeMap<ClientId, (u32, RawFd)>,
+    #[serde(skip)]
+    claimed: Vec<(ClientId, u32, OwnedFd)>,
     pinned: BTreeMap<String, ClientId>,
     last_id: u64,
 }
@@ -49,19 +51,21 @@ pub enum LockObstacle {
 }
 
 impl<M> LockSnapshot<M> {
-    /// Keeps the inherited sockets from the programs that this process starts.
+    /// Takes over the inherited sockets, and keeps them from the programs that this process starts.
     ///
     /// # Safety
-    /// As for [`DlmService::resume`].
+    /// This process must have taken the snapshot before it executed this binary, and not have touched its sockets since.
     ///
     /// # Errors
     /// If one of them is not open.
-    pub unsafe fn claim_sockets(&self) -> io::Result<()> {
-        let claim = |(_, socket): &(u32, RawFd)| {
-            // SAFETY: the descriptors were inherited, and stay open.
-            fcntl_setfd(unsafe { BorrowedFd::borrow_raw(*socket) }, FdFlags::CLOEXEC)
-        };
-        Ok(self.clients.values().try_for_each(claim)?)
+    pub unsafe fn claim_sockets(&mut self) -> io::Result<()> {
+        for (client, (pid, socket)) in std::mem::take(&mut self.clients) {
+            // SAFETY: the descriptor was inherited, and stays open.
+            fcntl_setfd(unsafe { BorrowedFd::borrow_raw(socket) }, FdFlags::CLOEXEC)?;
+            // SAFETY: it is open, and nothing else owns it.
+            self.claimed.push((client, pid, unsafe { OwnedFd::from_raw_fd(socket) }));
+        }
+        Ok(())
     }
 }
 
@@ -122,7 +126,8 @@ impl DlmService {
             // A duplicate stays open across execve(2).
             sockets.insert(
                 *client,
-                dup(queue.drained_socket().ok_or(LockObstacle::Busy)?).map_err(io::Error::from)?,
+                dup(queue.drained_socket().ok_or(LockObstacle::Busy)?.descriptor()?)
+                    .map_err(io::Error::from)?,
             );
         }
         let pid = |client| state.pids.get(client).copied().unwrap_or_default();
@@ -135,25 +140,22 @@ impl DlmService {
                 .iter()
                 .map(|(client, socket)| (*client, (pid(client), socket.as_raw_fd())))
                 .collect(),
+            claimed: Vec::new(),
             pinned: state.pinned.clone(),
             last_id: state.last_id,
         }))
     }
 
-    /// # Safety
-    /// This process must have taken the snapshot before it executed this binary, and not have touched its sockets since.
-    ///
     /// # Errors
     /// If the lock manager cannot listen again.
-    pub unsafe fn resume(self: &Arc<Self>, snapshot: LockSnapshot<Manager>) -> io::Result<()> {
+    pub(crate) fn resume(self: &Arc<Self>, snapshot: LockSnapshot<Manager>) -> io::Result<()> {
         let mut state = self.state();
         (state.reports, state.manager) = (snapshot.manager.reports(), snapshot.manager);
         (state.incarnation, state.incarnations) = (snapshot.incarnation, snapshot.incarnations);
         (state.pinned, state.last_id) = (snapshot.pinned, snapshot.last_id);
         let mut clients = Vec::new();
-        for (client, (pid, socket)) in snapshot.clients {
-            // SAFETY: the descriptor was inherited, and nothing else owns it.
-            let stream = UnixStream::from(unsafe { OwnedFd::from_raw_fd(socket) });
+        for (client, pid, socket) in snapshot.claimed {
+            let stream = SystemSocket::shared(socket);
             clients.push((client, state.add_client(client, pid, &stream)?, stream));
         }
         drop(state);
@@ -162,7 +164,7 @@ impl DlmService {
         }
         for (client, queue, stream) in clients {
             let dlm = Arc::clone(self);
-            std::thread::spawn(move || dlm.follow_client(client, queue, stream));
+            threads::spawn(move || dlm.follow_client(client, queue, stream));
         }
         Ok(())
     }

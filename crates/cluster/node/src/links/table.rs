@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{SocketAddr, UdpSocket};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,13 +10,15 @@ use cluster_conf::{Settings, Witness, WitnessLocation};
 use cluster_format::{NodeId, WITNESS};
 
 use super::{StartError, resolve};
+use crate::host::{Datagrams, Network};
 
 type Addresses = BTreeMap<NodeId, Vec<SocketAddr>>;
 
+#[derive(Clone)]
 pub struct LinkTable {
     id: NodeId,
     /// This node's address and socket for each link number.
-    own: BTreeMap<usize, (SocketAddr, Arc<UdpSocket>)>,
+    own: BTreeMap<usize, (SocketAddr, Arc<dyn Datagrams>)>,
     /// This node's configured addresses, including those that were not local.
     configured: Vec<SocketAddr>,
     /// The addresses of the other nodes and the witness, one for each link.
@@ -42,24 +44,35 @@ fn resolve_all(settings: &Settings, with_witness: bool) -> Result<Addresses, Sta
 }
 
 /// `None` if the address is not local. Without `binds_port`, an ephemeral port is used.
-fn bind(address: SocketAddr, binds_port: bool) -> Result<Option<Arc<UdpSocket>>, StartError> {
-    let bound = UdpSocket::bind((address.ip(), if binds_port { address.port() } else { 0 }));
-    // A datagram can be dropped for a bad checksum after poll has reported it, so never block.
-    match bound.and_then(|socket| socket.set_nonblocking(true).map(|()| socket)) {
-        Ok(socket) => Ok(Some(Arc::new(socket))),
+fn bind(
+    network: &dyn Network,
+    address: SocketAddr,
+    binds_port: bool,
+) -> Result<Option<Arc<dyn Datagrams>>, StartError> {
+    match network.bind((address.ip(), if binds_port { address.port() } else { 0 }).into()) {
+        Ok(socket) => Ok(Some(socket)),
         Err(why) if why.kind() == io::ErrorKind::AddrNotAvailable => Ok(None),
         Err(source) => Err(StartError::Bind { address, source }),
     }
 }
 
 impl LinkTable {
-    /// This node is the first one with a local address.
-    pub(super) fn open(settings: &Settings, sends_heartbeats: bool) -> Result<Self, StartError> {
+    /// This node is the first one with a local address. `sends_heartbeats` is false if Corosync owns the port.
+    ///
+    /// # Errors
+    /// If a name cannot be resolved, a port cannot be bound, or no configured address is local.
+    pub fn open(
+        network: &dyn Network,
+        settings: &Settings,
+        sends_heartbeats: bool,
+    ) -> Result<Self, StartError> {
         let mut peers = resolve_all(settings, sends_heartbeats)?;
         for id in settings.nodes.iter().map(|node| node.id) {
             let mut own = BTreeMap::new();
             for (link, address) in peers[&id].iter().enumerate() {
-                own.extend(bind(*address, sends_heartbeats)?.map(|socket| (link, (*address, socket))));
+                own.extend(
+                    bind(network, *address, sends_heartbeats)?.map(|socket| (link, (*address, socket))),
+                );
             }
             if !own.is_empty() {
                 let configured = peers.remove(&id).unwrap_or_default();
@@ -75,15 +88,18 @@ impl LinkTable {
         Err(StartError::NotANode(names.join(", ")))
     }
 
-    /// Shares the sockets of the addresses that stay.
-    pub(super) fn changed(&self, settings: &Settings) -> Result<Self, StartError> {
+    /// Opens the links that other settings add, and shares the sockets of the addresses that stay.
+    ///
+    /// # Errors
+    /// If a name cannot be resolved, or a new address of this node cannot be bound.
+    pub fn changed(&self, network: &dyn Network, settings: &Settings) -> Result<Self, StartError> {
         let mut peers = resolve_all(settings, self.sends_heartbeats)?;
         let configured = peers.remove(&self.id).unwrap_or_default();
         let mut own = BTreeMap::new();
         for (link, &address) in configured.iter().enumerate() {
             let socket = match self.own.values().find(|(known, _)| *known == address) {
                 Some((_, socket)) => Some(Arc::clone(socket)),
-                None => bind(address, self.sends_heartbeats)?,
+                None => bind(network, address, self.sends_heartbeats)?,
             };
             if socket.is_none() && !self.configured.contains(&address) {
                 return Err(StartError::Bind { address, source: io::ErrorKind::AddrNotAvailable.into() });
@@ -93,7 +109,7 @@ impl LinkTable {
         Ok(Self { own, configured, peers, token: settings.token, ..*self })
     }
 
-    pub(super) fn id(&self) -> NodeId {
+    pub fn id(&self) -> NodeId {
         self.id
     }
 
@@ -101,8 +117,8 @@ impl LinkTable {
         self.token
     }
 
-    pub(super) fn sockets(&self) -> impl Iterator<Item = (usize, &UdpSocket)> {
-        self.own.iter().map(|(link, (_, socket))| (*link, &**socket))
+    pub(super) fn sockets(&self) -> impl Iterator<Item = (usize, &Arc<dyn Datagrams>)> {
+        self.own.iter().map(|(link, (_, socket))| (*link, socket))
     }
 
     pub(super) fn peers(&self) -> impl Iterator<Item = (NodeId, &[SocketAddr])> {

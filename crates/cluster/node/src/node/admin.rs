@@ -16,7 +16,7 @@ impl Node {
     /// Handles a request from a tool on the membership socket. `upgrade` returns only if the daemon stays.
     pub fn handle_request(&self, request: Request, upgrade: impl FnOnce(u32) -> UpgradeError) -> Reply {
         match request {
-            Request::Status => Reply::Status(self.status(&self.state())),
+            Request::Status => Reply::Status(self.state().status()),
             Request::Fencing(request) => Reply::Fencing(self.handle_fencing_request(request)),
             Request::Fenced(node) => reply(self.confirm_off(node)),
             Request::ExpectVotes(votes) => reply(self.expect_votes(votes)),
@@ -25,13 +25,15 @@ impl Node {
             Request::CancelWaitForAll => reply(self.cancel_wait_for_all()),
         }
     }
+}
 
-    pub(super) fn status(&self, state: &State) -> Status {
-        let (settings, now) = (self.settings(), now());
-        let (backend, rule) = (&state.backend, state.backend.rule());
+impl State {
+    pub(super) fn status(&self) -> Status {
+        let (settings, now) = (&self.settings, now());
+        let (backend, rule) = (&self.backend, self.backend.rule());
         let view = backend.view();
         // A lease from an earlier view proves nothing about the nodes outside this one.
-        let lease = Some(state.write_lease).filter(|lease| lease.view == view.id);
+        let lease = Some(self.write_lease).filter(|lease| lease.view == view.id);
         let left = lease.map_or(Duration::ZERO, |lease| lease.until.since(now));
         let nodes = settings.nodes.iter().map(|node| NodeStatus {
             id: node.id,
@@ -40,12 +42,12 @@ impl Node {
                 .addresses
                 .iter()
                 .cloned()
-                .zip(self.links.link_states(node.id, self.token()))
+                .zip(self.links.link_states(node.id, backend.token()))
                 .collect(),
             votes: node.votes,
             is_member: view.members.iter().any(|member| member.node == node.id),
-            is_reachable: node.id == self.id || backend.is_reachable(node.id),
-            times: state.times.get(&node.id).copied().unwrap_or_default(),
+            is_reachable: node.id == self.id() || backend.is_reachable(node.id),
+            times: self.times.get(&node.id).copied().unwrap_or_default(),
         });
         let sole_votes = backend
             .builtin()
@@ -53,7 +55,7 @@ impl Node {
             .map(|_| rule.votes_of_all(&view.members));
         Status {
             cluster: settings.cluster_name.clone(),
-            node: self.id,
+            node: self.id(),
             view: (view.id.coordinator.node, backend.ring()),
             nodes: nodes.collect(),
             witness_votes: settings.witness.as_ref().map(|witness| witness.votes),
@@ -63,13 +65,13 @@ impl Node {
             write_lease_ms: (!left.is_zero()).then_some(left.as_millis() as u64),
             two_node: settings.two_node,
             waits_for_all: settings.waits_for_all,
-            awaits_fencing: self.is_quorate_until_fencing(state),
+            awaits_fencing: self.is_quorate_until_fencing(),
             is_waiting_for_all: backend.builtin().is_some_and(|own| !own.is_admitted()),
             is_on_corosync: backend.builtin().is_none(),
             token_ms: settings.token.as_millis().try_into().ok(),
             tie_breaker: rule.tie_breaking_node(),
             last_man_standing: settings.standing_window.is_some(),
-            awaits_startup_fencing: self.needs_startup_fencing(&state.options, &state.absences.states()),
+            awaits_startup_fencing: self.needs_startup_fencing(&self.options, &self.absences.states()),
             daemon_id: Some(self.daemon_id),
             settings: settings.written.clone(),
             consensus_ms: settings.consensus.as_millis().try_into().ok(),

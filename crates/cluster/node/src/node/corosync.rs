@@ -1,17 +1,17 @@
 //! The Corosync backend: takes membership and quorum from a local Corosync 3.
 
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering::Relaxed;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use cluster_engine::corosync::CorosyncEvent;
 use cluster_engine::dlm::controld::LeaveReason;
 use cluster_format::{Heartbeat, Member};
+use threads::Instant;
 
 use super::absences::UNKNOWN_INCARNATION;
 use super::{AbsenceState, Node};
 use crate::corosync::{self, CorosyncError, GroupEvent, Process, ProcessGroup, Quorum};
 use crate::membership::MembershipBackend;
+use crate::shutdown::Shutdown;
 
 /// The closed process group (CPG) that the daemons of all nodes join.
 pub const DAEMON_GROUP: &str = "lockstep";
@@ -29,7 +29,7 @@ fn member((node, process): Process) -> Member {
 fn join(name: &str) -> Result<ProcessGroup, CorosyncError> {
     let group: ProcessGroup = ProcessGroup::connect(name.as_bytes())?;
     while !group.join()? {
-        std::thread::sleep(RETRY_INTERVAL);
+        threads::sleep(RETRY_INTERVAL);
     }
     Ok(group)
 }
@@ -68,9 +68,9 @@ impl RingState {
 
 impl Node {
     /// Follows Corosync's membership until shutdown, reconnecting whenever the connection fails.
-    pub(super) fn follow_corosync(&self, has_dlm_controld: bool, shutdown: &AtomicBool) {
+    pub(super) fn follow_corosync(&self, has_dlm_controld: bool, shutdown: &Shutdown) {
         let mut last_error: Option<CorosyncError> = None;
-        while !shutdown.load(Relaxed) {
+        while !shutdown.is_set() {
             let Err(why) = self.follow(has_dlm_controld, shutdown) else { return };
             // Without Corosync this node has no quorum, and stops its resources.
             self.handle_corosync_event(CorosyncEvent::Quorate(false));
@@ -81,7 +81,7 @@ impl Node {
                 );
                 last_error = Some(why);
             }
-            std::thread::sleep(RETRY_INTERVAL);
+            threads::sleep(RETRY_INTERVAL);
         }
     }
 
@@ -89,14 +89,14 @@ impl Node {
         if let CorosyncEvent::ConfigChange { members, .. } = &event {
             self.learn_nodes(&Vec::from_iter(members.iter().map(|member| member.node)));
         }
-        self.drive(|backend, now, out| {
+        self.drive(&mut self.state(), |backend, now, out| {
             if let MembershipBackend::Corosync(membership) = backend {
                 membership.handle(now, event, out);
             }
         });
     }
 
-    fn follow(&self, has_dlm_controld: bool, shutdown: &AtomicBool) -> Result<(), CorosyncError> {
+    fn follow(&self, has_dlm_controld: bool, shutdown: &Shutdown) -> Result<(), CorosyncError> {
         let quorum: Quorum = Quorum::connect()?;
         let marker: Option<ProcessGroup> = has_dlm_controld.then(|| join(CONTROLD_GROUP)).transpose()?;
         let group: ProcessGroup = join(DAEMON_GROUP)?;
@@ -105,7 +105,7 @@ impl Node {
             return Err(CorosyncError::NodeId { actual: known, configured: self.id });
         }
         let (mut ring_state, mut waits_since) = (RingState::default(), Some(Instant::now()));
-        while !shutdown.load(Relaxed) {
+        while !shutdown.is_set() {
             corosync::wait(&[group.socket(), quorum.socket()], self.heartbeat_interval());
             // Corosync would queue the group's changes for ever.
             marker.as_ref().map(ProcessGroup::events).transpose()?;

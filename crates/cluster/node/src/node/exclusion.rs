@@ -7,17 +7,14 @@
 //! Nodes that hold a write lease let another one join only after a trial connection.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::PoisonError;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use cluster_engine::Event;
 use cluster_format::{Heartbeat, NodeId, QuorumRule, WITNESS};
 
 use super::{Node, State};
-use crate::channel::Channels;
 use crate::clock::now;
+use crate::shutdown::Shutdown;
 
 const INTERVAL: Duration = Duration::from_millis(500);
 
@@ -121,8 +118,8 @@ impl Exclusions {
 
 impl Node {
     /// Returns a heartbeat unless it is to be ignored, or must wait for a trial connection.
-    pub(super) fn screen(&self, heartbeat: Heartbeat) -> Option<Heartbeat> {
-        let (mut state, node) = (self.state(), heartbeat.from.node);
+    pub(super) fn screen(&self, state: &mut State, heartbeat: Heartbeat) -> Option<Heartbeat> {
+        let node = heartbeat.from.node;
         let is_applicant = node != WITNESS
             && state.backend.rule().lists(node)
             && !heartbeat.is_leaving
@@ -140,11 +137,15 @@ impl Node {
     }
 
     /// Watches the connections between the coordinator and the members, until the shutdown flag is set.
-    pub fn watch_connections(&self, channels: &Channels, shutdown: &AtomicBool) {
-        while !shutdown.load(Relaxed) {
-            let probed = self.nodes_to_probe(channels);
-            let probe = |node: &NodeId| Some((*node, channels.probe(&self.links.addresses_of(*node)).err()?));
-            let failed: BTreeMap<_, _> = probed.iter().filter_map(probe).collect();
+    /// `stuck_peers` returns the members that the lock manager cannot reach, and why.
+    pub fn watch_connections(&self, stuck_peers: impl Fn() -> BTreeMap<NodeId, String>, shutdown: &Shutdown) {
+        while !shutdown.is_set() {
+            let probed = self.nodes_to_probe();
+            let mut failed = stuck_peers();
+            for node in &probed {
+                let addresses = self.state().links.addresses_of(*node);
+                failed.extend(self.channels.probe(&addresses).err().map(|why| (*node, why)));
+            }
             self.clear_applicants(|node| probed.contains(&node) && !failed.contains_key(&node));
             let mut state = self.state();
             let (members, rule) = (state.member_ids(), state.backend.rule().clone());
@@ -166,22 +167,19 @@ impl Node {
             victim.into_iter().for_each(|node| self.fence_unconnected(node));
             let all_tried =
                 |state: &mut State| state.exclusions.applicants.keys().all(|node| probed.contains(node));
-            drop(
-                self.changed
-                    .wait_timeout_while(self.state(), INTERVAL, all_tried)
-                    .unwrap_or_else(PoisonError::into_inner),
-            );
+            drop(self.wait_while(INTERVAL, all_tried));
         }
     }
 
     fn clear_applicants(&self, has_passed: impl Fn(NodeId) -> bool) {
         let mut state = self.state();
-        let Exclusions { applicants, cleared, .. } = &mut state.exclusions;
+        let State { exclusions: Exclusions { applicants, cleared, .. }, links, backend, .. } = &mut *state;
         let passed: Vec<_> = applicants.extract_if(.., |node, _| has_passed(*node)).collect();
-        applicants.retain(|node, _| self.links.is_heard(*node, self.token()));
+        applicants.retain(|node, _| links.is_heard(*node, backend.token()));
         cleared.extend(passed.iter().map(|(node, _)| *node));
-        drop(state);
-        passed.into_iter().for_each(|(_, heartbeat)| self.handle(Event::Heartbeat(heartbeat)));
+        passed
+            .into_iter()
+            .for_each(|(_, heartbeat)| self.handle_locked(&mut state, Event::Heartbeat(heartbeat)));
     }
 
     fn fence_unconnected(&self, node: NodeId) {
@@ -204,7 +202,7 @@ impl Node {
     }
 
     /// The nodes that run but are no members, and those to which this one lacks a connection that resource management needs.
-    fn nodes_to_probe(&self, channels: &Channels) -> BTreeSet<NodeId> {
+    fn nodes_to_probe(&self) -> BTreeSet<NodeId> {
         let state = self.state();
         let (view, mut nodes) = (state.backend.view().clone(), state.exclusions.ignored.clone());
         nodes.extend(state.exclusions.is_withdrawn.then_some(self.id));
@@ -212,21 +210,14 @@ impl Node {
         let is_outside =
             |node: &NodeId| state.backend.is_reachable(*node) && !state.member_ids().contains(node);
         nodes.extend(state.backend.rule().votes.keys().copied().filter(is_outside));
-        drop(state);
         let coordinator: NodeId = view.id.coordinator.node;
         let needed =
             view.members.iter().map(|it| it.node).filter(|node| [self.id, *node].contains(&coordinator));
-        nodes.extend(needed.filter(|node| !channels.is_linked(&self.links.addresses_of(*node))));
+        nodes.extend(needed.filter(|node| !self.channels.is_linked(&state.links.addresses_of(*node))));
         if !nodes.is_empty() {
             nodes.insert(self.id);
         }
         nodes
-    }
-}
-
-impl State {
-    fn member_ids(&self) -> Vec<NodeId> {
-        self.backend.view().members.iter().map(|member| member.node).collect()
     }
 }
 

@@ -16,7 +16,7 @@ mod sbd;
 mod watchdog;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_api::fencing::{Action, Order};
@@ -26,14 +26,14 @@ use cluster_model::{ClusterOptions, Configuration};
 use serde::{Deserialize, Serialize};
 
 use super::absences::UNKNOWN_INCARNATION;
-use super::{AbsenceStates, Node};
-use crate::channel::Channels;
+use super::{AbsenceStates, Node, State};
 use crate::clock::now;
+use crate::host::FenceAgents;
 use crate::membership::MembershipBackend;
 use history::History;
 pub(super) use peers::{PeerReply, PeerRequest};
-use runner::Runner;
-use watchdog::Promises;
+pub(super) use runner::Runner;
+pub(super) use watchdog::Promises;
 
 pub use devices::Devices;
 pub use peers::FencerMessage;
@@ -59,18 +59,14 @@ pub enum FencingError {
     Cancelled,
 }
 
-/// The parts of fencing that need not change together with the membership.
-pub(super) struct Fencer {
-    channels: Arc<Channels>,
-    /// The fence devices from the CIB, as opposed to those in cluster.conf.
-    devices: Mutex<Arc<Devices>>,
-    runner: Arc<Runner>,
-    promises: Promises,
-}
-
-/// The parts of fencing that the node's lock protects.
-#[derive(Default)]
+/// The parts of fencing that change together with the membership.
 pub(super) struct FencingState {
+    /// The fence devices from the CIB, as opposed to those in cluster.conf.
+    devices: Arc<Devices>,
+    promises: Promises,
+    /// While this node leaves, the nodes that may have its promise and have not heard of that. `None` while
+    /// its watchdog must stay armed.
+    uninformed: Option<BTreeSet<NodeId>>,
     history: History,
     /// The view in which the other members' histories were last collected.
     collected_in: ViewId,
@@ -84,13 +80,29 @@ pub(super) struct FencingState {
     sbd: Option<cluster_sbd::protocol::Status>,
 }
 
-impl Fencer {
-    pub(super) fn new(channels: Arc<Channels>) -> Self {
-        Self { channels, devices: Mutex::default(), runner: Arc::default(), promises: Promises::default() }
-    }
-}
-
 impl FencingState {
+    pub(super) fn new(agents: Arc<dyn FenceAgents>) -> Self {
+        Self {
+            devices: Arc::new(Devices::of(&Configuration::default(), agents)),
+            promises: Promises::default(),
+            uninformed: None,
+            history: History::default(),
+            collected_in: ViewId::default(),
+            directed: Vec::new(),
+            dying: BTreeMap::new(),
+            priorities: BTreeMap::new(),
+            sbd: None,
+        }
+    }
+
+    pub(super) fn promises(&self) -> &Promises {
+        &self.promises
+    }
+
+    pub(super) fn restore_promises(&mut self, promises: Promises) {
+        self.promises = promises;
+    }
+
     pub(super) fn is_busy(&self) -> bool {
         !self.directed.is_empty()
     }
@@ -103,14 +115,15 @@ impl FencingState {
 impl Node {
     /// Applies the fence devices, and the cluster properties that affect fencing.
     pub fn configure(&self, configuration: &Configuration) {
-        self.state().options = configuration.options.clone();
-        let devices: Arc<Devices> = Arc::new(Devices::of(configuration));
-        let mut current = self.fencer.devices.lock().unwrap_or_else(PoisonError::into_inner);
-        let before: Arc<Devices> = std::mem::replace(&mut current, Arc::clone(&devices));
+        let devices = Arc::new(Devices::of(configuration, self.host.clone()));
+        let mut state = self.state();
+        state.options = configuration.options.clone();
+        let before = std::mem::replace(&mut state.fencing.devices, Arc::clone(&devices));
+        drop(state);
         let (own, timeout): (&str, Duration) = (self.own_name(), configuration.options.fence_timeout);
         for device in devices.usable_by(own).filter(|device| before.get(device.id(), own) != Some(device)) {
-            let (runner, device) = (Arc::clone(&self.fencer.runner), device.clone());
-            std::thread::spawn(move || runner.prepare(&device, timeout));
+            let (runner, device) = (Arc::clone(&self.runner), device.clone());
+            threads::spawn(move || runner.prepare(&device, timeout));
         }
     }
 
@@ -185,8 +198,7 @@ impl Node {
         // In a larger cluster the node may restart, and form a quorum with other absent ones.
         let counts_as_off: bool =
             state.absences.incarnation(member.node) == Some(member) && state.backend.rule().is_pair();
-        drop(state);
-        self.drive(|backend, now, out| {
+        self.drive(&mut state, |backend, now, out| {
             // The node may have rejoined meanwhile. The mark would then excuse its next loss.
             if backend.view().members.iter().any(|own| own.node == member.node) {
                 return;
@@ -198,6 +210,7 @@ impl Node {
                 backend.mark_fenced(now, member, out);
             }
         });
+        drop(state);
         if counts_as_off {
             self.note_off(member.node);
         }
@@ -222,32 +235,41 @@ impl Node {
 
     /// Whether cluster.conf has a fence method for the named node.
     pub fn has_methods(&self, name: &str) -> bool {
-        !self.methods(name).is_empty()
+        !self.state().methods(name).is_empty()
     }
 
     /// Whether cluster.conf or the CIB has a fence device for the named node. Its watchdog must be known to be armed.
     pub fn can_fence(&self, name: &str) -> bool {
-        let is_armed = self.names().any(|(id, own)| own == name && self.fencer.promises.has_node(id));
-        self.has_methods(name) || self.devices().can_fence_if(name, is_armed)
+        self.state().can_fence(name)
     }
 
     /// Whether shared storage must wait, because a node that no member has seen can be fenced. Its write lease has
     /// expired, unless it goes on with too few nodes, after a confirmation or under `last_man_standing`.
     pub fn needs_startup_fencing(&self, options: &ClusterOptions, absences: &AbsenceStates) -> bool {
+        self.state().needs_startup_fencing(options, absences)
+    }
+
+    fn devices(&self) -> Arc<Devices> {
+        Arc::clone(&self.state().fencing.devices)
+    }
+}
+
+impl State {
+    pub(super) fn can_fence(&self, name: &str) -> bool {
+        let is_armed = self.names().any(|(id, own)| own == name && self.fencing.promises.has_node(id));
+        !self.methods(name).is_empty() || self.fencing.devices.can_fence_if(name, is_armed)
+    }
+
+    pub(super) fn needs_startup_fencing(&self, options: &ClusterOptions, absences: &AbsenceStates) -> bool {
         let is_unseen = |id: &NodeId| absences.get(id).is_some_and(super::AbsenceState::is_unseen);
         options.is_fencing_enabled
             && options.fences_unseen_nodes
             && !options.is_in_maintenance
-            && self.names().any(|(id, name)| is_unseen(&id) && self.can_fence(&name))
-    }
-
-    fn devices(&self) -> Arc<Devices> {
-        Arc::clone(&self.fencer.devices.lock().unwrap_or_else(PoisonError::into_inner))
+            && self.names().any(|(id, name)| is_unseen(&id) && self.can_fence(name))
     }
 
     fn methods(&self, name: &str) -> Methods {
-        let settings = self.settings();
-        let node = settings.nodes.iter().find(|node| node.name == name);
+        let node = self.settings.nodes.iter().find(|node| node.name == name);
         let mut methods = node.map(|node| node.fencing.clone()).unwrap_or_default();
         // `fence_pcmk` is cman's way of delegating to the CIB's devices.
         methods.retain(|method| method.iter().all(|device| device.agent != "fence_pcmk"));

@@ -6,19 +6,20 @@
 mod checks;
 
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::sync::Arc;
+use std::time::Duration;
 
 use cluster_format::{Member, NodeId};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
+use threads::Instant;
 
 use super::fencing::{PeerReply, PeerRequest};
 use super::{Node, new_incarnation};
 use crate::configured::{ConfigurationError, Configured};
 use crate::links::{LinkTable, StartError};
-use crate::token_store::{TokenStore, TokenStoreError};
-use crate::wire::{Codec, Digests, Key};
+use crate::token_store::TokenStoreError;
+use crate::wire::Digests;
 use checks::Obstacle;
 
 /// A prepared reload whose director has not come back by then gives way to another.
@@ -75,13 +76,7 @@ pub(super) enum ReloadError {
     Incomplete { node: String, why: String },
 }
 
-pub(super) struct Reloader {
-    codec: Arc<Codec>,
-    tokens: Arc<TokenStore>,
-    prepared: Mutex<Option<Prepared>>,
-}
-
-struct Prepared {
+pub(super) struct Prepared {
     ticket: u64,
     at: Instant,
     configured: Configured,
@@ -90,25 +85,9 @@ struct Prepared {
     brings_key: bool,
 }
 
-impl Reloader {
-    pub(super) fn new(codec: Arc<Codec>, tokens: Arc<TokenStore>) -> Self {
-        Self { codec, tokens, prepared: Mutex::default() }
-    }
-
-    fn prepared(&self) -> MutexGuard<'_, Option<Prepared>> {
-        self.prepared.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub(super) fn key(&self) -> Key {
-        self.codec.key()
-    }
-
-    pub(super) fn is_busy(&self) -> bool {
-        self.prepared().as_ref().is_some_and(|prepared| prepared.at.elapsed() < ABANDONED_AFTER)
-    }
-
-    fn take(&self, ticket: u64) -> Result<Prepared, StepError> {
-        self.prepared().take_if(|prepared| prepared.ticket == ticket).ok_or(StepError::Busy)
+impl Prepared {
+    pub(super) fn is_abandoned(&self) -> bool {
+        self.at.elapsed() >= ABANDONED_AFTER
     }
 }
 
@@ -125,7 +104,7 @@ impl Node {
         }
         let incomplete = |(node, why)| ReloadError::Incomplete { node, why };
         run(Phase::Switch).map_err(incomplete)?;
-        std::thread::sleep(DRAIN);
+        threads::sleep(DRAIN);
         run(Phase::Finish).map(drop).map_err(incomplete)
     }
 
@@ -140,9 +119,9 @@ impl Node {
             others.map(|member| (*member, self.send(*member, PeerRequest::Reload(step)))).collect();
         let mut answers = vec![(self.own_name().to_owned(), self.take_reload_step(step))];
         answers.extend(asked.into_iter().map(|(member, pending)| match self.receive(pending) {
-            Some(PeerReply::Reloaded(result)) => (self.name(member), result),
+            Some(PeerReply::Reloaded(result)) => (self.state().name_of(member.node), result),
             _ => (
-                self.name(member),
+                self.state().name_of(member.node),
                 Err("no answer; it is unreachable, or runs release 0.2.0 or earlier".to_owned()),
             ),
         }));
@@ -153,15 +132,17 @@ impl Node {
     }
 
     pub(super) fn take_reload_step(&self, Step { ticket, phase }: Step) -> StepResult {
-        let Reloader { codec, .. } = &self.reloader;
+        let codec = self.channels.codec();
+        let take =
+            || self.state().reload.take_if(|prepared| prepared.ticket == ticket).ok_or(StepError::Busy);
         let done = match phase {
             Phase::Prepare => return self.prepare(ticket).map_err(|why| why.to_string()),
-            Phase::Abort => self.reloader.take(ticket).map(|prepared| {
+            Phase::Abort => take().map(|prepared| {
                 codec.stop_tolerating(|key| prepared.brings_key && *key == prepared.configured.key);
             }),
-            Phase::Switch => self.reloader.take(ticket).and_then(|it| self.switch(it.configured, it.links)),
+            Phase::Switch => take().and_then(|it| self.switch(it.configured, it.links)),
             Phase::Finish => {
-                let next = self.reloader.prepared().as_ref().map(|prepared| prepared.configured.key);
+                let next = self.state().reload.as_ref().map(|prepared| prepared.configured.key);
                 codec.stop_tolerating(|key| Some(*key) != next);
                 Ok(())
             }
@@ -174,7 +155,7 @@ impl Node {
         if members.iter().all(|member| self.names().any(|(id, _)| id == *member)) {
             return;
         }
-        let key = self.reloader.codec.key();
+        let key = self.channels.codec().key();
         if let Err(why) =
             self.read_files().and_then(|(files, links)| self.switch(Configured { key, ..files }, links))
         {
@@ -183,20 +164,22 @@ impl Node {
     }
 
     fn read_files(&self) -> Result<(Configured, LinkTable), StepError> {
-        let configured = Configured::read(Path::new("/"))?;
+        let configured = Configured::read(&*self.host, Path::new("/"))?;
         checks::check_settings(self, &configured.settings)?;
-        let links = self.links.plan(&configured.settings)?;
+        // Resolving a name may take long, so the node stays unlocked.
+        let current = self.state().links.table().clone();
+        let links = current.changed(&*self.host, &configured.settings)?;
         Ok((configured, links))
     }
 
     fn prepare(&self, ticket: u64) -> Result<Fingerprint, StepError> {
-        let Reloader { codec, tokens, .. } = &self.reloader;
+        let codec = self.channels.codec();
         // An abandoned reload holds the sockets of its new links.
-        self.reloader.prepared().take_if(|prepared| prepared.at.elapsed() >= ABANDONED_AFTER);
+        self.state().reload.take_if(|prepared| prepared.is_abandoned());
         let (configured, links) = self.read_files()?;
-        checks::check_members(self, &self.state(), &configured, &links, codec.key())?;
+        checks::check_members(&self.state(), &configured, &links, codec.key())?;
         if configured.settings.token > self.settings().token {
-            tokens.raise(configured.settings.token)?;
+            self.tokens.raise(configured.settings.token)?;
         }
         let hash = Sha256::new_with_prefix(ticket.to_be_bytes())
             .chain_update(configured.key.unwrap_or_default())
@@ -205,7 +188,7 @@ impl Node {
             settings: configured.settings.shared_digest(),
             key: std::array::from_fn(|at| hash[at]),
         };
-        let mut prepared = self.reloader.prepared();
+        let prepared = &mut self.state().reload;
         if prepared.is_some() {
             return Err(StepError::Busy);
         }
@@ -216,24 +199,24 @@ impl Node {
 
     fn switch(&self, configured: Configured, links: LinkTable) -> Result<(), StepError> {
         let mut state = self.state();
-        checks::check_members(self, &state, &configured, &links, self.reloader.codec.key())?;
+        checks::check_members(&state, &configured, &links, self.channels.codec().key())?;
         let Configured { settings, key } = configured;
         let config = settings.config();
-        self.reloader.codec.switch(Digests::of(&settings), key);
-        self.links.replace(links);
+        self.channels.codec().switch(Digests::of(&settings), key);
+        state.links.replace(links);
         let members = &state.backend.view().members;
         let absent =
             config.rule.votes.keys().filter(|node| members.iter().all(|member| member.node != **node));
         let absent: Vec<NodeId> = absent.copied().collect();
         state.absences.reconfigure(&absent);
         state.exclusions.retain(|node| config.rule.lists(node));
-        *self.settings.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(settings);
+        state.settings = Arc::new(settings);
         tracing::info!(
             nodes = config.rule.votes.len(),
             token_ms = config.token.as_millis(),
             "configuration reloaded"
         );
-        self.drive_locked(state, |backend, now, out| backend.reconfigure(now, config, out));
+        self.drive(&mut state, |backend, now, out| backend.reconfigure(now, config, out));
         self.changed.notify_all();
         Ok(())
     }

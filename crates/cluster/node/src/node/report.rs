@@ -3,7 +3,6 @@
 use cluster_api::membership::{NodeStatus, Status};
 use cluster_cib::Finding;
 use cluster_engine::Mismatch;
-use cluster_format::Member;
 use observe::{EventType, Kind, Subject, condition, metric};
 use support::Risk;
 
@@ -17,14 +16,29 @@ const AGREEMENT_TOKENS: u32 = 4;
 impl Node {
     /// The entry of `lockstep status` for membership and quorum, as this node sees them.
     pub fn report(&self) -> Subject {
-        self.describe(&self.state())
+        self.state().describe()
     }
 
-    pub(super) fn describe(&self, state: &State) -> Subject {
-        let status = self.status(state);
+    /// Replaces the list of unsupported or invalid settings in the stored CIB.
+    pub fn set_findings(&self, findings: Vec<Finding>) {
+        self.state().findings = findings;
+    }
+
+    pub(super) fn report_fenced(&self, name: &str) {
+        self.state().fenced_count += 1;
+        let mut subject =
+            Subject::new(Kind::Cluster, &self.settings().cluster_name, format!("{name} was fenced"));
+        subject.set("node", name);
+        observe::emit(EventType::NodeFenced, &subject);
+    }
+}
+
+impl State {
+    pub(super) fn describe(&self) -> Subject {
+        let status = self.status();
         let (votes, needed) = (status.total_votes(), status.needed_votes());
         // A new view briefly has no write lease, even after a join. The previous view's lease covers the gap.
-        let is_quorate = state.write_lease.until > now();
+        let is_quorate = self.write_lease.until > now();
         let members: Vec<&str> =
             status.nodes.iter().filter(|node| node.is_member).map(|node| &*node.name).collect();
         let quorum = if is_quorate { "quorate" } else { "not quorate" };
@@ -34,7 +48,7 @@ impl Node {
         subject.set("members", members.join(" "));
         for node in &status.nodes {
             subject.set(&format!("votes.{}", node.name), node.votes);
-            let recovery: &str = match (state.backend.waits_for_fencing(), self.can_fence(&node.name)) {
+            let recovery: &str = match (self.backend.waits_for_fencing(), self.can_fence(&node.name)) {
                 (false, _) => "lease",
                 (true, true) => "fencing",
                 (true, false) => "manual",
@@ -51,36 +65,35 @@ impl Node {
             status.nodes.iter().filter(|node| !node.is_member).map(|node| &*node.name).collect();
         subject.set("unblock_command", unblock_command(&absent, votes));
         if !is_quorate {
-            subject.raise(&condition::CLUSTER_NO_QUORUM, why_no_lease(&status, state, &absent.join(", ")));
+            subject.raise(&condition::CLUSTER_NO_QUORUM, why_no_lease(&status, self, &absent.join(", ")));
         }
-        if let Some(why) = &state.unsaved_view {
+        if let Some(why) = &self.unsaved_view {
             subject.raise_for(&condition::CLUSTER_STATE_UNSAVED, "membership", why);
         }
-        self.check_peers(&mut subject, state);
-        self.check_sbd(&mut subject, state);
-        status.nodes.iter().for_each(|node| check_node(&mut subject, node, state));
+        self.check_peers(&mut subject);
+        self.check_sbd(&mut subject);
+        status.nodes.iter().for_each(|node| check_node(&mut subject, node, self));
         if status.witness_votes.is_some()
             && !status.has_witness
-            && matches!(state.backend, MembershipBackend::Builtin(_))
+            && matches!(self.backend, MembershipBackend::Builtin(_))
         {
             let reason =
-                state.witness_problem.as_deref().unwrap_or("this node does not have the witness's vote");
+                self.witness_problem.as_deref().unwrap_or("this node does not have the witness's vote");
             subject.raise(&condition::CLUSTER_WITNESS_DOWN, reason);
         }
-        self.check_settings(&mut subject, state);
+        self.check_settings(&mut subject);
         subject.measure(&metric::CLUSTER_QUORATE, is_quorate);
         subject.measure(&metric::CLUSTER_VOTES, votes);
         subject.measure(&metric::CLUSTER_QUORUM_VOTES, needed);
-        subject.measure(&metric::CLUSTER_FENCED_NODES, state.fenced_count);
+        subject.measure(&metric::CLUSTER_FENCED_NODES, self.fenced_count);
         subject
     }
 
     /// Reports the nodes that are running, but cannot take part.
-    fn check_peers(&self, subject: &mut Subject, state: &State) {
-        let name_of = |node| self.name(Member { node, incarnation: 0 });
+    fn check_peers(&self, subject: &mut Subject) {
+        let name_of = |node| self.name_of(node);
         for (id, name) in self.names() {
-            let name = name.as_str();
-            if let Some(mismatch) = state.backend.builtin().and_then(|own| own.mismatch(now(), id)) {
+            if let Some(mismatch) = self.backend.builtin().and_then(|own| own.mismatch(now(), id)) {
                 let reason = match mismatch {
                     Mismatch::Lacks(member) => {
                         format!("the corosync.conf of {name} lacks the member {}", name_of(member))
@@ -94,16 +107,16 @@ impl Node {
                 };
                 subject.raise_for(&condition::CLUSTER_NODE_REJECTED, name, reason);
             }
-            if let Some(why) = self.links.rejection(id, self.token()) {
+            if let Some(why) = self.links.rejection(id, self.backend.token()) {
                 let reason = format!("the heartbeats of {name} are rejected: {why}");
                 subject.raise_for(&condition::CLUSTER_NODE_REJECTED, name, reason);
             }
-            if let Some((_, why)) = state.exclusions.reasons().find(|(node, _)| *node == id) {
+            if let Some((_, why)) = self.exclusions.reasons().find(|(node, _)| *node == id) {
                 let reason = format!("no TCP connection to {name} at {why}");
                 subject.raise_for(&condition::CLUSTER_NODE_UNCONNECTED, name, reason);
             }
         }
-        for (node, terms) in state.backend.builtin().iter().flat_map(|own| own.differing_nodes()) {
+        for (node, terms) in self.backend.builtin().iter().flat_map(|own| own.differing_nodes()) {
             let (name, token_ms, votes) =
                 (name_of(node), terms.token.as_millis(), terms.rule.expected_votes());
             let reason = format!(
@@ -111,46 +124,32 @@ impl Node {
             );
             subject.raise_for(&condition::CLUSTER_SETTINGS_DIFFER, &name, reason);
         }
-        let is_late: bool = state.write_lease.view == state.backend.view().id
-            && now().since(state.installed_at) > self.token() * AGREEMENT_TOKENS;
-        let builtin = state.backend.builtin().filter(|own| is_late && !own.is_agreed());
-        for name in builtin.iter().flat_map(|own| own.unagreed_peers()).map(|member| self.name(member)) {
+        let is_late: bool = self.write_lease.view == self.backend.view().id
+            && now().since(self.installed_at) > self.backend.token() * AGREEMENT_TOKENS;
+        let builtin = self.backend.builtin().filter(|own| is_late && !own.is_agreed());
+        for name in
+            builtin.iter().flat_map(|own| own.unagreed_peers()).map(|member| self.name_of(member.node))
+        {
             let reason = format!("{name} has not saved the current membership");
             subject.raise_for(&condition::CLUSTER_WAITING_FOR_NODE, &name, reason);
         }
     }
 
-    /// Replaces the list of unsupported or invalid settings in the stored CIB.
-    pub fn set_findings(&self, findings: Vec<Finding>) {
-        self.state().findings = findings;
-    }
-
-    fn check_settings(&self, subject: &mut Subject, state: &State) {
+    fn check_settings(&self, subject: &mut Subject) {
         // With the Corosync backend, Corosync itself implements all of corosync.conf.
-        for finding in self
-            .settings()
-            .unsupported
-            .iter()
-            .filter(|_| matches!(state.backend, MembershipBackend::Builtin(_)))
+        for finding in
+            self.settings.unsupported.iter().filter(|_| matches!(self.backend, MembershipBackend::Builtin(_)))
         {
             let unsupported = &finding.unsupported;
             subject.raise_for(&condition::SETTING_UNSUPPORTED, &unsupported.setting, unsupported.to_string());
         }
-        for finding in &state.findings {
+        for finding in &self.findings {
             let code = match finding.risk() {
                 Risk::Unsafe => &condition::SETTING_HELD,
                 Risk::Degraded => &condition::SETTING_UNSUPPORTED,
             };
             subject.raise_for(code, finding.setting(), finding.to_string());
         }
-    }
-
-    pub(super) fn report_fenced(&self, name: &str) {
-        self.state().fenced_count += 1;
-        let mut subject =
-            Subject::new(Kind::Cluster, &self.settings().cluster_name, format!("{name} was fenced"));
-        subject.set("node", name);
-        observe::emit(EventType::NodeFenced, &subject);
     }
 }
 

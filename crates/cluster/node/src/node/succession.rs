@@ -10,6 +10,8 @@ use units::Instant;
 
 use super::absences::{AbsenceRecords, Absences};
 use super::exclusion::Exclusions;
+use super::fencing::Promises;
+use super::reload::Prepared;
 use super::{AbsenceState, Node};
 use crate::clock::now;
 use crate::configured::Configured;
@@ -27,6 +29,8 @@ pub struct NodeSnapshot {
     bound_until_ns: u64,
     absences: AbsenceRecords,
     times: BTreeMap<NodeId, NodeTimes>,
+    #[serde(default)]
+    promises: Promises,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -49,17 +53,18 @@ impl Node {
     /// # Errors
     /// If a successor that reads `files` could not go on in this view, however long one waited.
     pub fn check_succession(&self, files: &Configured) -> Result<(), NodeObstacle> {
-        let (state, settings) = (self.state(), self.settings());
+        let state = self.state();
+        let settings = &state.settings;
         let membership = state.backend.builtin().ok_or(NodeObstacle::OnCorosync)?;
         if !membership.may_pause() {
             Err(NodeObstacle::OldMember)
-        } else if !settings.has_same_effect(&files.settings) || self.reloader.key() != files.key {
+        } else if !settings.has_same_effect(&files.settings) || self.channels.codec().key() != files.key {
             Err(NodeObstacle::FilesChanged)
         } else if state.write_lease.until <= now()
             || !membership.would_keep_lease(now(), &settings.config(), false)
         {
             Err(NodeObstacle::NoQuorum)
-        } else if self.keeps_others_alive(&state) {
+        } else if state.keeps_others_alive() {
             Err(NodeObstacle::Needed)
         } else {
             Ok(())
@@ -79,7 +84,7 @@ impl Node {
         let state = self.state();
         let is_calm = state.unsaved_view.is_none()
             && !state.fencing.is_busy()
-            && !self.reloader.is_busy()
+            && state.reload.as_ref().is_none_or(Prepared::is_abandoned)
             && state
                 .absences
                 .states()
@@ -100,6 +105,7 @@ impl Node {
             bound_until_ns: checkpoint.bound_until.0,
             absences: state.absences.records(),
             times: state.times.clone(),
+            promises: state.fencing.promises().clone(),
         }))
     }
 
@@ -117,17 +123,17 @@ impl Node {
             write_lease_until: Instant(snapshot.write_lease_until_ns),
             bound_until: Instant(snapshot.bound_until_ns),
         };
-        self.links.expect_terms(checkpoint.peers.iter().map(|peer| peer.from.node));
         let mut state = self.state();
+        state.links.expect_terms(checkpoint.peers.iter().map(|peer| peer.from.node));
         state.write_lease = WriteLease { view: checkpoint.own.view, until: checkpoint.write_lease_until };
         state.backend = MembershipBackend::Builtin(Box::new(Membership::resume(
-            self.settings().config(),
+            state.settings.config(),
             now(),
             checkpoint,
         )));
         (state.absences, state.times) = (Absences::from_records(snapshot.absences), snapshot.times);
         state.exclusions = Exclusions::of_member(self.id);
-        self.pace.set(state.backend.pace());
+        state.fencing.restore_promises(snapshot.promises);
         Ok(())
     }
 }

@@ -9,7 +9,7 @@ use cluster_api::fencing::{Action, Event, EventState, Order};
 use cluster_engine::Event as MembershipEvent;
 use cluster_format::{Member, NodeId};
 
-use super::{AbsenceState, FencingError, Node, State};
+use super::{AbsenceState, FencingError, Node};
 
 /// What has been said about the absent nodes in the current view.
 #[derive(Default)]
@@ -51,16 +51,17 @@ impl Node {
         self.mark_fenced(absent);
         last_seen.into_iter().for_each(|member| self.mark_fenced(member));
         self.note_off(node);
-        let event: Event = self.new_event(&self.name(absent), Action::Off, "an administrator's confirmation");
+        let name = self.state().name_of(node);
+        let event = self.new_event(&name, Action::Off, "an administrator's confirmation");
         self.publish(Event { state: EventState::Succeeded, ..event }, None);
         Ok(())
     }
 
     /// Waits for the last heartbeat of a node that has just been turned off to expire.
     fn require_silence(&self, node: NodeId) -> Result<(), Refusal> {
-        let is_heard = || self.links.is_heard(node, self.token());
+        let is_heard = || self.state().is_heard(node);
         if is_heard() {
-            std::thread::sleep(self.token());
+            threads::sleep(self.token());
         }
         if is_heard() { Err(Refusal::IsHeard(node)) } else { Ok(()) }
     }
@@ -69,7 +70,7 @@ impl Node {
     pub(super) fn expect_votes(&self, expected: u32) -> Result<(), Refusal> {
         let state = self.state();
         state.backend.builtin().ok_or(Refusal::OnCorosync)?;
-        let status = self.status(&state);
+        let status = state.status();
         if status.write_lease_ms.is_some() {
             let is_same = expected == status.expected_votes;
             return if is_same { Ok(()) } else { Err(Refusal::HasQuorum(status.expected_votes)) };
@@ -112,8 +113,9 @@ impl Node {
     }
 
     fn continue_if_others_are_off(&self) {
-        let are_off =
-            |state: &State| state.absences.states().keys().all(|node| state.unblocking.off.contains(node));
-        self.handle_if(are_off, MembershipEvent::OthersOff);
+        let mut state = self.state();
+        if state.absences.states().keys().all(|node| state.unblocking.off.contains(node)) {
+            self.handle_locked(&mut state, MembershipEvent::OthersOff);
+        }
     }
 }

@@ -3,27 +3,23 @@
 //! After a restart, this node may be the only one that can tell an excluded node of its eviction. A disk that fails
 //! therefore holds the lease up, but only while an absent node may still be running.
 
-use std::sync::PoisonError;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering::Relaxed;
-
 use cluster_engine::Event;
 use cluster_format::ViewId;
 
 use super::{AbsenceState, Node, POLL_INTERVAL, State};
 use crate::saver::Saver;
+use crate::shutdown::Shutdown;
 use crate::view_store::ViewStore;
 
 impl Node {
     /// Runs until the shutdown flag is set.
-    pub fn persist_views(&self, store: ViewStore, shutdown: &AtomicBool) {
+    pub fn persist_views(&self, store: ViewStore, shutdown: &Shutdown) {
         let saver = Saver::spawn(store.path().to_owned(), move |view| store.write(&[*view]));
         let mut submitted: ViewId = self.state().persisted_view;
-        while !shutdown.load(Relaxed) {
+        while !shutdown.is_set() {
             let is_same =
                 |state: &mut State| state.backend.last_write_view().is_none_or(|view| view == submitted);
-            let waited = self.changed.wait_timeout_while(self.state(), POLL_INTERVAL, is_same);
-            let latest = waited.unwrap_or_else(PoisonError::into_inner).0.backend.last_write_view();
+            let latest = self.wait_while(POLL_INTERVAL, is_same).backend.last_write_view();
             if let Some(view) = latest.filter(|view| *view != submitted) {
                 saver.submit(view);
                 submitted = view;
@@ -36,8 +32,7 @@ impl Node {
             if may_proceed && state.persisted_view != submitted {
                 state.persisted_view = submitted;
                 state.activate_pending_lease();
-                drop(state);
-                self.handle(Event::Persisted(submitted));
+                self.handle_locked(&mut state, Event::Persisted(submitted));
                 self.changed.notify_all();
             }
         }

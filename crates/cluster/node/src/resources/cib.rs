@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use cluster_cib::{Element, Finding, Reading};
 use cluster_model::Configuration;
-use jiff::{Timestamp, Zoned};
 
+use crate::clock;
 use crate::node::Node;
 
 pub struct Cib {
@@ -19,7 +19,7 @@ pub struct Cib {
 impl Cib {
     pub fn new(element: Element, node: &Node) -> Self {
         let Reading { mut configuration, warnings, findings, .. } =
-            cluster_cib::read(&element, &Zoned::now());
+            cluster_cib::read(&element, &clock::local_time());
         configuration.options.has_external_fencing |= node.names().any(|(_, name)| node.has_methods(&name));
         Self {
             text: element.to_string(),
@@ -32,7 +32,7 @@ impl Cib {
 
     /// Reads the CIB again if a date expression may have changed its value. Returns whether it did.
     pub fn refresh(&mut self, node: &Node) -> bool {
-        let is_due = |until_s: i64| until_s <= Timestamp::now().as_second();
+        let is_due = |until_s: i64| until_s <= clock::timestamp().as_second();
         let is_outdated: bool = self.configuration.valid_until_s.is_some_and(is_due);
         if is_outdated {
             *self = Self::new(std::mem::take(&mut self.element), node);

@@ -8,22 +8,22 @@ mod shutdown_locks;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering::Relaxed;
-use std::sync::mpsc::{Receiver, Sender, channel};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use cluster_cib::Element;
 use cluster_controller::{Controller, LockTable, MemberReport};
 use cluster_engine::dlm::LockspaceCoordinator;
 use cluster_manager_api::{Reply, Report};
 use cluster_model::{Configuration, NoQuorumPolicy};
+use threads::Instant;
+use threads::mpsc::{Receiver, Sender, channel};
 
 use super::cib::{Cib, version};
 use super::message::{Absent, CoordinatorMessage, MemberMessage, ShutdownReport};
 use super::now;
 use crate::channel::{ChannelSender, Channels};
 use crate::node::{AbsenceState, AbsenceStates, MembershipStatus, Node};
+use crate::shutdown::Shutdown;
 
 /// The longest time between two looks at the membership, the date rules and the shutdown flag.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -102,9 +102,9 @@ impl Coordinator {
     }
 
     /// Coordinates each view that has this node as its coordinator, until the shutdown flag is set.
-    pub fn run(&self, shutdown: &AtomicBool) {
+    pub fn run(&self, shutdown: &Shutdown) {
         let mut membership: MembershipStatus = self.node.membership();
-        while !shutdown.load(Relaxed) {
+        while !shutdown.is_set() {
             if membership.is_coordinator {
                 self.coordinate(membership.clone(), shutdown);
                 membership = self.node.membership();
@@ -114,9 +114,9 @@ impl Coordinator {
         }
     }
 
-    fn coordinate(&self, membership: MembershipStatus, shutdown: &AtomicBool) {
+    fn coordinate(&self, membership: MembershipStatus, shutdown: &Shutdown) {
         let (inbox, events) = channel();
-        let is_over: Arc<AtomicBool> = Arc::new(AtomicBool::new(false));
+        let is_over = Shutdown::default();
         self.connect(&membership, &inbox, &is_over);
         let names = || membership.members.keys();
         let mut term: Term<'_> = Term {
@@ -134,7 +134,7 @@ impl Coordinator {
             is_acting: false,
         };
         term.run(&events, shutdown);
-        is_over.store(true, Relaxed);
+        is_over.set();
         term.followers.values().filter_map(|follower| follower.to.as_ref()).for_each(ChannelSender::shutdown);
     }
 
@@ -153,8 +153,8 @@ impl Follower {
 }
 
 impl Term<'_> {
-    fn run(&mut self, events: &Receiver<Event>, shutdown: &AtomicBool) {
-        while !shutdown.load(Relaxed) {
+    fn run(&mut self, events: &Receiver<Event>, shutdown: &Shutdown) {
+        while !shutdown.is_set() {
             let timer =
                 self.controller.deadline().filter(|_| self.is_acting).map(|at| at.since(now().monotonic));
             let first = events.recv_timeout(timer.map_or(POLL_INTERVAL, |timer| timer.min(POLL_INTERVAL)));

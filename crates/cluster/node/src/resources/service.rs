@@ -11,22 +11,21 @@ mod succession;
 mod system_shutdown;
 mod unmounting;
 
-use std::path::{Path, PathBuf};
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
-use cluster_agents::orphans::{self, Orphans};
 use cluster_controller::{Executor, LockTable};
+use cluster_manager_api::Level;
+use threads::{Condvar, Mutex, MutexGuard};
 
 use super::cib::Cib;
 use super::now;
-use super::store::{CIB, Store, StoreError};
+use super::store::{Store, StoreError};
 use crate::channel::Channels;
 use crate::dlm::DlmService;
 use crate::node::Node;
 use crate::saver::Saver;
+use crate::shutdown::Shutdown;
 use session::Session;
 pub use succession::ResourceObstacle;
 
@@ -39,12 +38,10 @@ const SAVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Why the resource service cannot start.
 #[derive(Debug, thiserror::Error)]
 pub enum ServiceError {
-    #[error("cannot install the tools for resource agents: {0}")]
-    Tools(std::io::Error),
+    #[error("cannot prepare the directories of resource agents: {0}")]
+    Agents(std::io::Error),
     #[error(transparent)]
     Store(#[from] StoreError),
-    #[error("{}: {source}", directory.display())]
-    Orphans { directory: PathBuf, source: std::io::Error },
 }
 
 /// This node's resources.
@@ -53,7 +50,6 @@ pub struct ResourceService {
     channels: Arc<Channels>,
     dlm: Arc<DlmService>,
     saver: Saver<String>,
-    orphans: Orphans,
     unmounter: Mutex<unmounting::Unmounter>,
     state: Mutex<State>,
     /// Signalled when anything in the state changes.
@@ -98,12 +94,9 @@ impl ResourceService {
         channels: Arc<Channels>,
         dlm: Arc<DlmService>,
     ) -> Result<Arc<Self>, ServiceError> {
-        cluster_agents::install_tools().map_err(ServiceError::Tools)?;
-        let store: Store = Store::new(Path::new(CIB));
+        node.host().prepare_agents().map_err(ServiceError::Agents)?;
+        let store = Store::new(node.host().clone());
         let cib: Cib = Cib::new(store.read()?, &node);
-        let directory: PathBuf = orphans::directory();
-        let orphans: Orphans =
-            Orphans::find(&directory).map_err(|source| ServiceError::Orphans { directory, source })?;
         let mut state: State = State {
             executor: Executor::new(node.own_name(), Arc::clone(cib.configuration())),
             cib,
@@ -126,7 +119,7 @@ impl ResourceService {
         state.apply_cib(&node);
         let saver = Saver::spawn(store.path().to_owned(), move |cib: &String| store.write(cib));
         let (unmounter, state, changed) = (Mutex::default(), Mutex::new(state), Condvar::new());
-        Ok(Arc::new(Self { node, channels, dlm, saver, orphans, unmounter, state, changed }))
+        Ok(Arc::new(Self { node, channels, dlm, saver, unmounter, state, changed }))
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -138,9 +131,9 @@ impl ResourceService {
     }
 
     /// Runs recurring monitors, delayed attributes and date rules on time, until the shutdown flag is set.
-    pub fn keep_time(self: &Arc<Self>, shutdown: &AtomicBool) {
+    pub fn keep_time(self: &Arc<Self>, shutdown: &Shutdown) {
         let mut state = self.state();
-        while !shutdown.load(Relaxed) {
+        while !shutdown.is_set() {
             if state.cib.refresh(&self.node) {
                 state.apply_cib(&self.node);
             }
@@ -155,15 +148,19 @@ impl ResourceService {
         }
     }
 
+    pub fn has_active_resources(&self) -> bool {
+        self.state().executor.report().values().any(|instance| instance.at_most() > Level::Stopped)
+    }
+
     /// Why the CIB in use is not on this node's disk.
     pub fn unsaved_cib(&self) -> Option<String> {
         self.saver.problem(SAVE_TIMEOUT)
     }
 
     /// Tells the coordinator whenever this node's lockspaces or their use have changed.
-    pub fn report_lockspaces(&self, shutdown: &AtomicBool) {
+    pub fn report_lockspaces(&self, shutdown: &Shutdown) {
         let (_, mut before) = self.dlm.reports();
-        while !shutdown.load(Relaxed) {
+        while !shutdown.is_set() {
             let now = self.dlm.wait_for_new_reports(&before, POLL_INTERVAL);
             if now != before {
                 self.state().session.iter_mut().for_each(Session::queue_lockspaces);

@@ -1,15 +1,13 @@
 //! The configuration on this node's disk, where Pacemaker has it.
 
-use std::fs;
-use std::io::Write;
-use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use cluster_cib::{Element, NotXml};
-use os::atomic_file::{AtomicFile, Durability};
 
-/// The directory of `cib.xml`.
-pub const CIB: &str = "/var/lib/pacemaker/cib";
+use crate::host::Storage;
+
+const CIB: &str = "/var/lib/pacemaker/cib/cib.xml";
 
 /// Why a CIB cannot be read or parsed.
 #[derive(Debug, thiserror::Error)]
@@ -31,15 +29,15 @@ pub struct StoreError {
 }
 
 /// This node's `cib.xml`.
-pub struct Store(PathBuf);
+pub struct Store(Arc<dyn Storage>);
 
 impl Store {
-    pub fn new(directory: &Path) -> Self {
-        Self(directory.join("cib.xml"))
+    pub fn new(storage: Arc<dyn Storage>) -> Self {
+        Self(storage)
     }
 
     pub fn path(&self) -> &Path {
-        &self.0
+        Path::new(CIB)
     }
 
     /// Returns the stored CIB, or an empty one if there is none.
@@ -47,10 +45,10 @@ impl Store {
     /// # Errors
     /// If the file is unreadable. It may define active resources, so the daemon must not start without it.
     pub fn read(&self) -> Result<Element, StoreError> {
-        match fs::read(&self.0) {
-            Ok(bytes) => parse(&bytes).map_err(|source| StoreError { path: self.0.clone(), source }),
+        match self.0.read(self.path(), u64::MAX) {
+            Ok(bytes) => parse(&bytes).map_err(|source| StoreError { path: CIB.into(), source }),
             Err(why) if why.kind() == std::io::ErrorKind::NotFound => Ok(cluster_cib::empty()),
-            Err(why) => Err(StoreError { path: self.0.clone(), source: why.into() }),
+            Err(why) => Err(StoreError { path: CIB.into(), source: why.into() }),
         }
     }
 
@@ -59,19 +57,7 @@ impl Store {
     /// # Errors
     /// If the file cannot be written. The previous CIB then remains.
     pub fn write(&self, cib: &str) -> std::io::Result<()> {
-        let directory = self.0.parent().expect("the path has a parent");
-        fs::create_dir_all(directory)?;
-        // The CIB holds passwords. It belongs to the directory's owner, so that Pacemaker can take over again.
-        let mut staged: AtomicFile = AtomicFile::create(&self.0, "xml.new", 0o600)?;
-        let owner = directory.metadata()?;
-        fchown(&*staged.file(), Some(owner.uid()), Some(owner.gid()))?;
-        staged.file().write_all(cib.as_bytes())?;
-        // Pacemaker would refuse the new CIB over its checksum of the previous one.
-        match fs::remove_file(self.0.with_extension("xml.sig")) {
-            Err(why) if why.kind() != std::io::ErrorKind::NotFound => return Err(why),
-            _ => {}
-        }
-        staged.commit(Durability::Synced)
+        self.0.replace_cib(self.path(), cib.as_bytes())
     }
 }
 
@@ -85,8 +71,8 @@ fn parse(bytes: &[u8]) -> Result<Element, CibError> {
 
 /// # Errors
 /// If a daemon of this release could not start with the stored CIB.
-pub fn check_stored_cib() -> Result<(), StoreError> {
-    Store::new(Path::new(CIB)).read().map(drop)
+pub fn check_stored_cib(storage: Arc<dyn Storage>) -> Result<(), StoreError> {
+    Store::new(storage).read().map(drop)
 }
 
 #[cfg(test)]

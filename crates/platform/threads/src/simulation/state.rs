@@ -4,9 +4,12 @@ use std::any::Any;
 use std::cell::{Cell, RefCell};
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
+use std::collections::hash_map::Entry;
 use std::panic::Location;
 use std::rc::Rc;
 use std::time::Duration;
+
+use rustc_hash::FxHashMap;
 
 use super::task::{Body, Suspender};
 use super::{Process, Timing};
@@ -47,7 +50,7 @@ pub(super) fn uninstall() {
 }
 
 /// What a task waits for. Mutexes and condition variables are identified by their addresses.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub(crate) enum Wait {
     Processor,
     Sleep,
@@ -103,9 +106,8 @@ pub(crate) struct State {
     /// The time, ticket and task of each planned resumption.
     due: BinaryHeap<Reverse<(u64, u64, TaskId)>>,
     last_ticket: u64,
-    /// Separate from `condition_waiters`, because every unlock searches it and it is nearly always empty.
-    mutex_waiters: Vec<(Wait, TaskId)>,
-    condition_waiters: Vec<(Wait, TaskId)>,
+    /// Never iterated, because addresses differ between runs.
+    waiters: FxHashMap<Wait, Vec<TaskId>>,
 }
 
 impl State {
@@ -119,8 +121,7 @@ impl State {
             current: None,
             due: BinaryHeap::new(),
             last_ticket: 0,
-            mutex_waiters: Vec::new(),
-            condition_waiters: Vec::new(),
+            waiters: FxHashMap::default(),
         }
     }
 
@@ -136,8 +137,8 @@ impl State {
         self.tasks[id.0].as_mut().expect("the task has not ended")
     }
 
-    fn waiters(&mut self, wait: Wait) -> &mut Vec<(Wait, TaskId)> {
-        if matches!(wait, Wait::Mutex(_)) { &mut self.mutex_waiters } else { &mut self.condition_waiters }
+    pub(crate) fn random(&mut self) -> u64 {
+        self.rng.u64(..)
     }
 
     pub(super) fn add_process(&mut self, name: &str, clock_permille: u64) -> Process {
@@ -179,6 +180,10 @@ impl State {
 
     pub(super) fn tasks_of(&mut self, process: Process) -> Vec<TaskId> {
         self.tasks().into_iter().filter(|id| self.task(*id).process == process).collect()
+    }
+
+    pub(super) fn current_name(&self) -> Option<&str> {
+        Some(&self.processes[self.current_process()?.0].name)
     }
 
     pub(super) fn current_process(&self) -> Option<Process> {
@@ -275,7 +280,7 @@ impl State {
     ) -> Suspender {
         let id: TaskId = self.current.unwrap_or_else(|| panic!("{place}: only a task can wait"));
         if matches!(wait, Wait::Mutex(_) | Wait::Condition(_)) {
-            self.waiters(wait).push((wait, id));
+            self.waiters.entry(wait).or_default().push(id);
         }
         if let Some(timeout) = timeout {
             let local_ns: u64 = timeout.as_nanos().min(TIMEOUT_NS_MAX) as u64;
@@ -293,31 +298,27 @@ impl State {
 
     fn stop_waiting(&mut self, id: TaskId) -> Wait {
         let wait: Wait = std::mem::replace(&mut self.task(id).wait, Wait::Processor);
-        if matches!(wait, Wait::Mutex(_) | Wait::Condition(_)) {
-            self.waiters(wait).retain(|(_, other)| *other != id);
+        if let Entry::Occupied(mut waiters) = self.waiters.entry(wait) {
+            waiters.get_mut().retain(|other| *other != id);
+            if waiters.get().is_empty() {
+                waiters.remove();
+            }
         }
         wait
     }
 
-    fn wake(&mut self, wait: Wait, index: usize) {
-        let (_, id): (Wait, TaskId) = self.waiters(wait).swap_remove(index);
-        self.task(id).wait = Wait::Processor;
+    fn wake(&mut self, id: TaskId) {
+        self.stop_waiting(id);
         self.plan(id, self.now_ns);
     }
 
     pub(crate) fn wake_all(&mut self, wait: Wait) {
-        for index in (0..self.waiters(wait).len()).rev() {
-            if self.waiters(wait)[index].0 == wait {
-                self.wake(wait, index);
-            }
-        }
+        self.waiters.remove(&wait).into_iter().flatten().for_each(|id| self.wake(id));
     }
 
     pub(crate) fn wake_one(&mut self, wait: Wait) {
-        let waiters: &[(Wait, TaskId)] = self.waiters(wait);
-        let indexes: Vec<usize> = (0..waiters.len()).filter(|index| waiters[*index].0 == wait).collect();
-        if let Some(index) = self.rng.choice(indexes) {
-            self.wake(wait, index);
+        if let Some(&id) = self.waiters.get(&wait).and_then(|waiters| self.rng.choice(waiters)) {
+            self.wake(id);
         }
     }
 

@@ -9,9 +9,9 @@ use threads::simulation::now_ns;
 
 use crate::gfs2::disk::Change;
 use crate::gfs2::link::Lifeline;
-use crate::gfs2::shared::Shared;
 use crate::gfs2::site::Site;
 use crate::rng::Rng;
+use crate::shared::Shared;
 
 pub struct SimulatedDevice {
     site: Arc<Site>,

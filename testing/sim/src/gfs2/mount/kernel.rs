@@ -14,7 +14,7 @@ use gfs2_fs::{Attributes, CacheInvalidator, FileType};
 use threads::simulation::Signal;
 
 use crate::gfs2::history::Tag;
-use crate::gfs2::shared::Shared;
+use crate::shared::Shared;
 
 /// The kernel's clock, which advances with every local change. A request notes it before it is sent.
 pub type Version = u64;

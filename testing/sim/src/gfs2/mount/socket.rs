@@ -27,7 +27,7 @@ impl DlmConnection for Socket {
             return Err(Errno::SHUTDOWN);
         }
         self.site.progress.with(|progress| progress.last_request_ns = now_ns());
-        self.site.notify(Notice::Sent(Arc::clone(&self.lifeline.link)));
+        self.site.notify(Notice::Sent(Arc::clone(&self.lifeline.link), request.clone()));
         Ok(())
     }
 
@@ -36,8 +36,8 @@ impl DlmConnection for Socket {
     }
 
     fn close(&self) {
-        if self.lifeline.is_alive() && self.lifeline.link.close() {
-            self.site.notify(Notice::Closed(Arc::clone(&self.lifeline.link)));
+        if self.lifeline.is_alive() {
+            self.lifeline.link.close();
         }
     }
 }

@@ -13,7 +13,7 @@ use threads::simulation::{Signal, run_in};
 use super::kernel::Kernel;
 use super::server::Server;
 use crate::gfs2::link::Lifeline;
-use crate::gfs2::shared::Shared;
+use crate::shared::Shared;
 
 type Table = Arc<Shared<FxHashMap<HandoverKey, u64>>>;
 

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_agents::fence;
 use cluster_api::fencing::{Action, Event, EventState, Order};
 use cluster_format::Member;
 
@@ -11,7 +10,7 @@ use super::operation::{Means, Members, Operation, Step, StepResult};
 use super::peers::{PeerReply, PeerRequest, PendingReply};
 use super::watchdog::WatchdogDevice;
 use super::{CLUSTER_CLIENT, Devices, FencingError};
-use crate::clock::now;
+use crate::clock::{self, now};
 use crate::node::Node;
 use crate::node::absences::UNKNOWN_INCARNATION;
 
@@ -56,10 +55,11 @@ impl<'a> Attempts<'a> {
             order.timeout_ms.map_or(state.options.fence_timeout, Duration::from_millis)
         };
         node.publish(event.clone(), None);
-        let operation: Operation<'_> = Operation {
+        let method_count = node.state().methods(&order.target).len();
+        let operation = Operation {
             members: self,
             devices,
-            method_count: node.methods(&order.target).len(),
+            method_count,
             target: &order.target,
             target_id: Some(victim.node),
             action: order.action,
@@ -70,7 +70,7 @@ impl<'a> Attempts<'a> {
         let result: Result<String, FencingError> = operation.run();
         self.count += 1;
         event.revision += 1;
-        event.changed_us = jiff::Timestamp::now().as_microsecond();
+        event.changed_us = clock::timestamp().as_microsecond();
         (event.state, event.delegate, event.reason) = match &result {
             Ok(member) => (EventState::Succeeded, Some(member.clone()), String::new()),
             Err(FencingError::Failed { member, why }) => {
@@ -100,12 +100,12 @@ impl Members for Attempts<'_> {
     fn names(&self) -> Vec<String> {
         let mut members: Vec<Member> = self.node.members();
         members.sort_by_key(|member| member.node != self.node.id);
-        members.into_iter().map(|member| self.node.name(member)).collect()
+        members.into_iter().map(|member| self.node.state().name_of(member.node)).collect()
     }
 
     fn execute(&self, name: &str, step: &Step) -> StepResult {
         let node: &Node = self.node;
-        match node.members().into_iter().find(|member| node.name(*member) == name) {
+        match node.members().into_iter().find(|member| node.state().name_of(member.node) == name) {
             Some(member) if member.node == node.id => node.execute_here(step),
             Some(member) => match node.receive(node.send(member, PeerRequest::Execute(step.clone()))) {
                 Some(PeerReply::Executed(result)) => result,
@@ -129,9 +129,9 @@ impl Node {
     /// Carries out an order from this node. Each member that may use the devices gets one attempt.
     pub(in crate::node) fn direct(&self, order: &Order) -> Result<(), FencingError> {
         let victim: Member = self.latest_incarnation(&order.target)?;
-        let order: Order = Order { target: self.name(victim), ..order.clone() };
+        let order: Order = Order { target: self.state().name_of(victim.node), ..order.clone() };
         let sleep = |delay: Duration| {
-            std::thread::sleep(delay);
+            threads::sleep(delay);
             true
         };
         sleep(Duration::from_millis(order.delay_ms.unwrap_or_default()));
@@ -151,7 +151,7 @@ impl Node {
 
     fn latest_incarnation(&self, name: &str) -> Result<Member, FencingError> {
         let state = self.state();
-        let id: Option<u32> = self.names().find(|(_, own)| own.eq_ignore_ascii_case(name)).map(|(id, _)| id);
+        let id: Option<u32> = state.names().find(|(_, own)| own.eq_ignore_ascii_case(name)).map(|(id, _)| id);
         let member = |id: u32| state.backend.view().members.iter().copied().find(|member| member.node == id);
         id.and_then(|id| member(id).or(state.absences.incarnation(id)))
             .ok_or_else(|| FencingError::UnknownNode(name.to_owned()))
@@ -160,20 +160,16 @@ impl Node {
     pub(super) fn execute_here(&self, step: &Step) -> StepResult {
         match &step.means {
             Means::Device(id) => match self.devices().get(id, self.own_name()) {
-                Some(device) => self.fencer.runner.run(device, step),
+                Some(device) => self.runner.run(device, step),
                 None => StepResult::Declined,
             },
             Means::Method(index) => {
-                self.methods(&step.target).get(*index).map_or(StepResult::Declined, |method| {
-                    let run = |device: &cluster_conf::FenceDevice| {
-                        fence::execute(
-                            device.agent.as_ref(),
-                            Some(&step.target),
-                            &device.options,
-                            METHOD_TIMEOUT,
-                        )
-                    };
-                    method.iter().try_for_each(|device| run(device).map(drop)).into()
+                let methods = self.state().methods(&step.target);
+                methods.get(*index).map_or(StepResult::Declined, |method| {
+                    method
+                        .iter()
+                        .try_for_each(|it| self.host.run_cman_device(it, &step.target, METHOD_TIMEOUT))
+                        .into()
                 })
             }
         }
@@ -190,7 +186,7 @@ impl Node {
             client: client.to_owned(),
             delegate: None,
             state: EventState::Pending,
-            changed_us: jiff::Timestamp::now().as_microsecond(),
+            changed_us: clock::timestamp().as_microsecond(),
             reason: String::new(),
         }
     }
@@ -209,12 +205,12 @@ impl Node {
     /// Records an event of any member. `fenced` is the incarnation that it has ended.
     pub(super) fn take_event(&self, event: Event, fenced: Option<Member>) {
         let mut state = self.state();
-        let id: Option<u32> = self.names().find(|(_, name)| *name == event.target).map(|(id, _)| id);
+        let id: Option<u32> = state.names().find(|(_, name)| *name == event.target).map(|(id, _)| id);
         if event.action == Action::On {
             state.fencing.dying.retain(|member, _| Some(member.node) != id);
         } else if event.state == EventState::Failed {
             let lost: Option<u32> =
-                state.to_fence.iter().map(|member| member.node).find(|node| Some(*node) == id);
+                state.to_fence.keys().map(|member| member.node).find(|node| Some(*node) == id);
             state.unfenced.extend(lost);
         }
         let (target, delegate) = (event.target.clone(), event.delegate.clone());

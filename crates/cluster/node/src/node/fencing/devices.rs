@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use cluster_agents::fence::{self, Device, HostCheck};
 use cluster_model::{
@@ -10,14 +11,15 @@ use cluster_model::{
 };
 
 use super::watchdog::WatchdogDevice;
+use crate::host::FenceAgents;
 
 /// The agents that fence through SBD's devices.
 const SBD_AGENTS: [&str; 3] = ["fence_sbd", "external/sbd", "fence_external_sbd"];
 
 /// *Invariant:* disabled devices, and those with an unsupported or doubtful setting, are left out. A level that
 /// names one of them is never tried.
-#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Devices {
+    agents: Arc<dyn FenceAgents>,
     /// In the order of the CIB.
     entries: Vec<Entry>,
     watchdog: Option<WatchdogDevice>,
@@ -28,7 +30,6 @@ pub struct Devices {
     is_enabled: bool,
 }
 
-#[derive(Clone, Debug, PartialEq)]
 struct Entry {
     id: String,
     provides_unfencing: bool,
@@ -38,8 +39,8 @@ struct Entry {
 }
 
 impl Devices {
-    pub fn of(configuration: &Configuration) -> Self {
-        Self::with_programs(configuration, |primitive| {
+    pub fn of(configuration: &Configuration, agents: Arc<dyn FenceAgents>) -> Self {
+        Self::with_programs(configuration, agents, |primitive| {
             let name: &str = &primitive.agent.name;
             // Another node may have the agent, or it may be installed later.
             let is_agent: bool = name.starts_with("fence_") && !name.contains('/');
@@ -49,6 +50,7 @@ impl Devices {
 
     pub(super) fn with_programs(
         configuration: &Configuration,
+        agents: Arc<dyn FenceAgents>,
         program: impl Fn(&Primitive) -> Option<PathBuf>,
     ) -> Self {
         let names = configuration.nodes.iter().map(|node| node.name.as_str()).chain([""]);
@@ -84,6 +86,7 @@ impl Devices {
             levels: configuration.fence_levels.clone(),
             is_enabled: configuration.options.is_fencing_enabled,
             nodes,
+            agents,
         }
     }
 
@@ -195,7 +198,8 @@ impl Devices {
 
     fn has_on_flag(&self, id: &str, flag: &str) -> bool {
         let entry: Option<&Entry> = self.entries.iter().find(|entry| entry.id == id);
-        entry.and_then(|entry| entry.users.values().next()).is_some_and(|device| device.has_on_flag(flag))
+        let metadata = entry.and_then(|entry| self.agents.metadata(entry.users.values().next()?));
+        metadata.is_some_and(|metadata| metadata.action("on").is_some_and(|on| on.has_flag(flag)))
     }
 }
 

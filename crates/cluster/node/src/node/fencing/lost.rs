@@ -3,23 +3,23 @@
 //! Every survivor has a thread for each lost node. The member with the lowest id directs the fencing, and the others
 //! keep asking it whether it does. If no member below it has claimed the work for one `token`, the next one takes over.
 
-use std::sync::PoisonError;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering::Relaxed;
-use std::sync::mpsc::Receiver;
-use std::time::{Duration, Instant};
+use std::sync::Arc;
+use std::time::Duration;
 
 use cluster_api::fencing::{EventState, Order};
 use cluster_engine::WriteLease;
 use cluster_format::{Member, NodeId, ViewId};
 use cluster_model::NoQuorumPolicy;
+use threads::{Instant, JoinHandle};
 
 use super::attempt::Attempts;
 use super::peers::{Claim, PeerReply, PeerRequest, PendingReply};
 use super::{FencingError, POLL_INTERVAL};
 use crate::clock::now;
+use crate::host::Programs;
 use crate::membership::is_lease_valid;
-use crate::node::{Node, State};
+use crate::node::{self, Node, State};
+use crate::shutdown::Shutdown;
 
 /// The pause between attempts to fence a node, and between questions to the member that makes them.
 const FENCE_INTERVAL: Duration = Duration::from_millis(500);
@@ -32,7 +32,7 @@ struct Loss<'a> {
     node: &'a Node,
     member: Member,
     name: String,
-    shutdown: &'a AtomicBool,
+    shutdown: &'a Shutdown,
     /// When this node first lacked quorum, but would fence under `no-quorum-policy=ignore`.
     inquorate_since: Option<Instant>,
     /// Since when no member with a lower id has claimed the work.
@@ -40,38 +40,55 @@ struct Loss<'a> {
 }
 
 impl Node {
-    /// Fences each lost member in a thread of its own, until `run` has returned.
-    pub fn fence_lost(&self, losses: Receiver<Member>, shutdown: &AtomicBool) {
-        std::thread::scope(|scope| {
-            for member in losses {
-                scope.spawn(move || {
-                    let name: String = self.name(member);
-                    Loss { node: self, member, name, shutdown, inquorate_since: None, unclaimed_since: None }
+    /// Fences each lost member in a thread of its own, until the shutdown flag is set.
+    pub fn fence_lost(self: &Arc<Self>, shutdown: &Shutdown) {
+        let mut running: Vec<JoinHandle<()>> = Vec::new();
+        while !shutdown.is_set() {
+            let mut state = self
+                .wait_while(node::POLL_INTERVAL, |state| state.to_fence.values().all(|is_taken| *is_taken));
+            let new = state.to_fence.iter_mut().filter(|(_, is_taken)| !**is_taken);
+            let new = Vec::from_iter(new.map(|(member, is_taken)| {
+                *is_taken = true;
+                *member
+            }));
+            drop(state);
+            running.retain(|thread| !thread.is_finished());
+            for member in new {
+                let (node, shutdown) = (Arc::clone(self), shutdown.clone());
+                running.push(threads::spawn_joinable("fencing", move || {
+                    let (node, shutdown, name) = (&*node, &shutdown, node.state().name_of(member.node));
+                    Loss { node, member, name, shutdown, inquorate_since: None, unclaimed_since: None }
                         .fence();
-                    self.state().unfenced.remove(&member.node);
-                });
+                    node.state().unfenced.remove(&member.node);
+                }));
             }
-        });
+        }
+        running.into_iter().for_each(JoinHandle::join);
     }
 
     /// Starts fencing a node outside the cluster, unless that is already in progress.
     pub fn start_fencing(&self, node: NodeId) {
-        self.state().start_fencing(node);
+        if self.state().start_fencing(node) {
+            self.changed.notify_all();
+        }
     }
 
     /// Answers a member that wants `node` fenced.
     pub(super) fn claim(&self, node: NodeId) -> Claim {
-        let can_fence = self.names().any(|(id, name)| id == node && self.can_fence(&name));
-        let mut state = self.state();
+        let state = self.state();
+        let can_fence = state.names().any(|(id, name)| id == node && state.can_fence(name));
         if state.fencing.directed.contains(&node) {
             return Claim::Active;
         }
         let is_needed: bool =
             state.absences.incarnation(node).is_some_and(|lost| state.absences.may_be_active(lost));
-        if !(is_needed && can_fence && state.is_entitled_to_fence(node)) || state.postpones_fencing() {
+        if !(is_needed && can_fence && state.is_entitled_to_fence(node))
+            || state.postpones_fencing(&*self.host)
+        {
             return Claim::Unable;
         }
-        state.start_fencing(node);
+        drop(state);
+        self.start_fencing(node);
         Claim::Willing
     }
 }
@@ -80,7 +97,7 @@ impl Loss<'_> {
     /// Retries until the node is fenced or has rejoined. Retries can succeed because a fence device may be added or
     /// repaired, and maintenance mode may end.
     fn fence(mut self) {
-        let (node, member, shutdown): (&Node, Member, &AtomicBool) = (self.node, self.member, self.shutdown);
+        let (node, member, shutdown): (&Node, Member, &Shutdown) = (self.node, self.member, self.shutdown);
         if !node.can_fence(&self.name) && node.state().backend.waits_for_fencing() {
             tracing::warn!(
                 node = self.name,
@@ -91,22 +108,22 @@ impl Loss<'_> {
         let order: Order = node.order(&self.name, action, Duration::ZERO);
         let proceeds_after = |delay: Duration| {
             let until: Instant = Instant::now() + delay;
-            let is_wanted = || !shutdown.load(Relaxed) && node.state().absences.may_be_active(member);
+            let is_wanted = || !shutdown.is_set() && node.state().absences.may_be_active(member);
             while is_wanted() && Instant::now() < until {
-                std::thread::sleep(POLL_INTERVAL);
+                threads::sleep(POLL_INTERVAL);
             }
             is_wanted() && node.state().is_entitled_to_fence(member.node)
         };
         let mut attempts = Attempts::new(node, &order, member, &proceeds_after);
         let mut handicap: Duration = self.handicap();
-        while !shutdown.load(Relaxed) && self.continues() {
+        while !shutdown.is_set() && self.continues() {
             let view: ViewId = node.state().backend.view().id;
-            if !node.can_fence(&self.name) || node.state().postpones_fencing() {
+            if !node.can_fence(&self.name) || node.state().postpones_fencing(&*node.host) {
                 self.pause(view, FENCE_INTERVAL);
             } else if !handicap.is_zero() {
                 proceeds_after(std::mem::take(&mut handicap));
             } else if !self.may_begin() {
-                std::thread::sleep(POLL_INTERVAL);
+                threads::sleep(POLL_INTERVAL);
             } else if let Some(wait) = self.defers() {
                 self.pause(view, wait);
             } else if let Err(why) = attempts.make(&node.devices()) {
@@ -141,23 +158,22 @@ impl Loss<'_> {
     fn pause(&self, view: ViewId, duration: Duration) {
         let is_same =
             |state: &mut State| state.backend.view().id == view && state.absences.may_be_active(self.member);
-        let waited = self.node.changed.wait_timeout_while(self.node.state(), duration, is_same);
-        drop(waited.unwrap_or_else(PoisonError::into_inner));
+        drop(self.node.wait_while(duration, is_same));
     }
 
     /// How long this partition lets the other one shoot first. Two that fence each other at once would both die.
     fn handicap(&self) -> Duration {
         let (node, has_delays): (&Node, bool) = (self.node, self.node.devices().has_delays());
         let state = node.state();
-        let has_majority = state.backend.view().members.len() * 2 > node.settings().nodes.len();
+        let has_majority = state.backend.view().members.len() * 2 > state.settings.nodes.len();
         let priority = |name: &str| state.fencing.priorities.get(name).copied().unwrap_or_default();
-        let priorities = || node.names().map(|(_, name)| priority(&name));
+        let priorities = || state.names().map(|(_, name)| priority(name));
         let delay: Duration = state.options.priority_fencing_delay;
         if !delay.is_zero() && !has_majority && priorities().min() != priorities().max() {
             return if priorities().max() == Some(priority(&self.name)) { delay } else { Duration::ZERO };
         }
         let yields = state.backend.rule().is_pair() && node.id > self.member.node && !has_delays;
-        if yields { node.token() * 2 } else { Duration::ZERO }
+        if yields { state.backend.token() * 2 } else { Duration::ZERO }
     }
 
     fn may_begin(&mut self) -> bool {
@@ -185,7 +201,7 @@ impl Loss<'_> {
         }
         let mut others: Vec<Member> = node.members();
         others.retain(|peer| {
-            peer.node < node.id || peer.node > node.id && directors.contains(&node.name(*peer))
+            peer.node < node.id || peer.node > node.id && directors.contains(&node.state().name_of(peer.node))
         });
         for peer in &others {
             let asked: PendingReply = node.send(*peer, PeerRequest::Claim(self.member.node));
@@ -211,11 +227,11 @@ impl Loss<'_> {
 }
 
 impl State {
-    /// Hands a node outside the cluster to the fencing thread, unless it is already being fenced.
-    pub(in crate::node) fn start_fencing(&mut self, node: NodeId) {
-        if let Some(member) = self.absences.incarnation(node).filter(|member| self.to_fence.insert(*member)) {
-            let _ = self.lost.as_ref().map(|lost| lost.send(member));
-        }
+    /// Hands a node outside the cluster to the fencing thread, which the caller wakes. Returns false if that has it already.
+    pub(in crate::node) fn start_fencing(&mut self, node: NodeId) -> bool {
+        let new = self.absences.incarnation(node).filter(|member| !self.to_fence.contains_key(member));
+        self.to_fence.extend(new.map(|member| (member, false)));
+        new.is_some()
     }
 
     /// Whether this node may fence at least some nodes outside its view.
@@ -242,11 +258,7 @@ impl State {
 
     /// Whether fencing must wait. In maintenance mode, a node is fenced only if DRBD or the DLM on this node
     /// is blocked until then.
-    fn postpones_fencing(&self) -> bool {
-        let uses_write_lease = || {
-            control::run_directory().join(drbd_api::admin::SOCKET).exists()
-                || cluster_conf::dlm_client_socket().exists()
-        };
-        self.options.is_in_maintenance && !(self.backend.waits_for_fencing() && uses_write_lease())
+    fn postpones_fencing(&self, programs: &dyn Programs) -> bool {
+        self.options.is_in_maintenance && !(self.backend.waits_for_fencing() && programs.has_lease_users())
     }
 }

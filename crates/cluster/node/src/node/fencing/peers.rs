@@ -5,12 +5,12 @@
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::Duration;
 
 use cluster_api::fencing::{Action, Event, Order};
 use cluster_format::{Member, NodeId};
 use serde::{Deserialize, Serialize};
+use threads::mpsc::{Receiver, RecvTimeoutError, channel};
 
 use super::operation::{Step, StepResult};
 use super::{FencingError, POLL_INTERVAL};
@@ -100,13 +100,16 @@ impl Node {
 
     /// Does not wait for the peer.
     pub(in crate::node) fn send(&self, peer: Member, request: PeerRequest) -> PendingReply {
-        let own: Member =
-            self.members().into_iter().find(|member| member.node == self.id).unwrap_or_default();
-        let resets_after = self.fencer.promises.of(own);
+        let state = self.state();
+        let own = state.backend.me();
+        let resets_after = state.fencing.promises.of(own);
         let message = FencerMessage { from: (own.node, own.incarnation), request, resets_after };
-        let (addresses, channels) = (self.links.addresses_of(peer.node), Arc::clone(&self.fencer.channels));
+        let (addresses, channels) = (state.links.addresses_of(peer.node), Arc::clone(&self.channels));
+        drop(state);
         let (answer, answered) = channel();
-        std::thread::spawn(move || exchange(&addresses, &channels, message).map(|reply| answer.send(reply)));
+        threads::spawn(move || {
+            drop(exchange(&addresses, &channels, message).map(|reply| answer.send(reply)))
+        });
         PendingReply(peer, answered)
     }
 
@@ -135,12 +138,12 @@ impl Node {
             return Ok(());
         }
         if let Some(timeout) = resets_after {
-            self.fencer.promises.insert(Member { node, incarnation }, timeout);
+            self.state().fencing.promises.insert(Member { node, incarnation }, timeout);
         }
-        to.send(&match request {
+        let reply = match request {
             PeerRequest::Claim(lost) if lost == node && resets_after.is_some() => {
-                let own = self.state().backend.me();
-                PeerReply::Promise(self.fencer.promises.of(own))
+                let state = self.state();
+                PeerReply::Promise(state.fencing.promises.of(state.backend.me()))
             }
             PeerRequest::Reset(action) => {
                 self.reset_self(action);
@@ -159,6 +162,7 @@ impl Node {
                 self.state().fencing.history.clean_up(target.as_deref());
                 PeerReply::Done
             }
-        })
+        };
+        to.send(&reply)
     }
 }

@@ -31,7 +31,7 @@ impl Node {
             Request::Devices { target } => {
                 let timeout: Duration = self.state().options.fence_timeout;
                 let can_fence = |device: &&Device| {
-                    let check = |target: &str| self.fencer.runner.can_fence(device, target, timeout);
+                    let check = |target: &str| self.runner.can_fence(device, target, timeout);
                     target.as_deref().is_none_or(|target| check(target).unwrap_or(false))
                 };
                 let usable = devices.usable_by(self.own_name()).filter(can_fence);
@@ -39,11 +39,11 @@ impl Node {
             }
             Request::Targets { device, timeout_ms } => ask(&device, &|device| {
                 Ok(Reply::Names(
-                    self.fencer.runner.list(device, Duration::from_millis(timeout_ms))?.into_iter().collect(),
+                    self.runner.list(device, Duration::from_millis(timeout_ms))?.into_iter().collect(),
                 ))
             }),
             Request::Monitor { device, timeout_ms } => ask(&device, &|device| {
-                device.monitor(Duration::from_millis(timeout_ms)).map(|()| Reply::Done)
+                self.host.monitor(device, Duration::from_millis(timeout_ms)).map(|()| Reply::Done)
             }),
             Request::History { is_refreshed } => {
                 self.collect_history(is_refreshed);

@@ -1,16 +1,18 @@
 //! Runs fence devices on this node.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use cluster_agents::fence::{Device, FenceError, HostCheck};
+use threads::{Condvar, Mutex, MutexGuard};
 
 use super::operation::{Step, StepResult};
+use crate::host::FenceAgents;
 
 /// Keeps to each device's `pcmk_action_limit`, and remembers which ports the devices have listed.
-#[derive(Default)]
 pub struct Runner {
+    agents: Arc<dyn FenceAgents>,
     /// By device id, how many actions are running.
     running: Mutex<BTreeMap<String, usize>>,
     has_ended: Condvar,
@@ -23,9 +25,14 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Runner {
+    pub fn new(agents: Arc<dyn FenceAgents>) -> Self {
+        Self { agents, running: Mutex::default(), has_ended: Condvar::new(), lists: Mutex::default() }
+    }
+
     /// Fetches a device's metadata and list ahead of time, so that fencing does not have to wait for them.
     pub fn prepare(&self, device: &Device, timeout: Duration) {
-        let can_list: bool = device.metadata().is_some_and(|metadata| metadata.action("list").is_some());
+        let can_list: bool =
+            self.agents.metadata(device).is_some_and(|metadata| metadata.action("list").is_some());
         if *device.host_check() == HostCheck::DynamicList
             || *device.host_check() == HostCheck::Unspecified && can_list
         {
@@ -35,7 +42,7 @@ impl Runner {
     }
 
     pub fn list(&self, device: &Device, timeout: Duration) -> Result<BTreeSet<String>, FenceError> {
-        let ports: BTreeSet<String> = device.list(timeout)?;
+        let ports: BTreeSet<String> = self.agents.list(device, timeout)?;
         lock(&self.lists).insert(device.id().to_owned(), (device.clone(), ports.clone()));
         Ok(ports)
     }
@@ -52,7 +59,9 @@ impl Runner {
         let ask = || self.limited(device, || self.list(device, timeout)).map(|ports| has_port(&ports));
         match (device.host_check(), known) {
             (HostCheck::StaticList(names), _) => Ok(names.contains(&target.to_ascii_lowercase())),
-            (HostCheck::Status, _) => self.limited(device, || device.status(target, timeout)).map(|()| true),
+            (HostCheck::Status, _) => {
+                self.limited(device, || self.agents.status(device, target, timeout)).map(|()| true)
+            }
             // Without a list, the action itself fails for a port that the device does not have.
             (HostCheck::All, _) | (_, Some(true)) | (HostCheck::Unspecified, None) => Ok(true),
             (HostCheck::Unspecified, Some(false)) => ask().or(Ok(true)),
@@ -61,7 +70,7 @@ impl Runner {
     }
 
     pub fn run(&self, device: &Device, step: &Step) -> StepResult {
-        let act = || device.act(step.action.name(), &step.target, step.target_id, step.timeout);
+        let act = || self.agents.act(device, step.action.name(), &step.target, step.target_id, step.timeout);
         match self.can_fence(device, &step.target, step.timeout) {
             Ok(true) => self.limited(device, act).into(),
             Ok(false) => StepResult::Incapable,

@@ -4,13 +4,13 @@
 //! node has then held a lease without it, which no lease of its own can overlap, for longer than its watchdog takes.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use cluster_api::fencing::Action;
 use cluster_engine::WriteLease;
 use cluster_format::{Member, NodeId};
 use cluster_model::{Configuration, Primitive, TargetRole, host_map};
+use serde::{Deserialize, Serialize};
 use units::Instant;
 
 use super::peers::PeerRequest;
@@ -39,8 +39,8 @@ pub struct WatchdogDevice {
 }
 
 /// By node, the incarnation that has promised to be reset, and how long that takes after the end of its write lease.
-#[derive(Default)]
-pub struct Promises(Mutex<BTreeMap<NodeId, (Member, Duration)>>);
+#[derive(Clone, Default, Deserialize, Serialize)]
+pub struct Promises(BTreeMap<NodeId, (u64, Duration)>);
 
 /// For how long this node has held the write lease of one view without a gap.
 #[derive(Default)]
@@ -87,25 +87,20 @@ impl WatchdogDevice {
 }
 
 impl Promises {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, (Member, Duration)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Returns whether it is the node's first.
-    pub fn insert(&self, member: Member, timeout: Duration) -> bool {
-        self.lock().insert(member.node, (member, timeout)).is_none()
+    pub fn insert(&mut self, member: Member, timeout: Duration) {
+        self.0.insert(member.node, (member.incarnation, timeout));
     }
 
     pub fn of(&self, member: Member) -> Option<Duration> {
-        self.lock().get(&member.node).filter(|(own, _)| *own == member).map(|(_, timeout)| *timeout)
+        self.0.get(&member.node).filter(|(own, _)| *own == member.incarnation).map(|(_, timeout)| *timeout)
     }
 
     pub fn has_node(&self, node: NodeId) -> bool {
-        self.lock().contains_key(&node)
+        self.0.contains_key(&node)
     }
 
-    pub fn retain(&self, applies: impl Fn(Member) -> bool) {
-        self.lock().retain(|_, (member, _)| applies(*member));
+    pub fn retain(&mut self, applies: impl Fn(Member) -> bool) {
+        self.0.retain(|&node, &mut (incarnation, _)| applies(Member { node, incarnation }));
     }
 }
 
@@ -129,7 +124,7 @@ impl Node {
         action: Action,
         proceeds_after: &dyn Fn(Duration) -> bool,
     ) -> Result<(), FencingError> {
-        let wait = device.wait(self.fencer.promises.of(victim).ok_or(FencingError::NoDevice)?);
+        let wait = device.wait(self.state().fencing.promises.of(victim).ok_or(FencingError::NoDevice)?);
         let failed =
             |why: &str| FencingError::Failed { member: self.own_name().to_owned(), why: why.to_owned() };
         if victim.node == self.id {
@@ -137,7 +132,8 @@ impl Node {
         } else if self.members().contains(&victim) {
             drop(self.send(victim, PeerRequest::Reset(action)));
         }
-        tracing::info!(node = self.name(victim), "waiting {} s for the node's watchdog", wait.as_secs());
+        let name = self.state().name_of(victim.node);
+        tracing::info!(node = name, "waiting {} s for the node's watchdog", wait.as_secs());
         let (mut tenure, mut progressed_at) = (Tenure::default(), now());
         while proceeds_after(POLL_INTERVAL) {
             let (state, now) = (self.state(), now());
@@ -156,7 +152,8 @@ impl Node {
             match tenure.observe(now, excludes_victim.then_some(lease)) {
                 Some(held) if held >= wait => return Ok(()),
                 Some(_) => progressed_at = now,
-                None if now.since(progressed_at) <= wait.saturating_add(self.token() * DROP_OUT_TOKENS) => {}
+                None if now.since(progressed_at)
+                    <= wait.saturating_add(state.backend.token() * DROP_OUT_TOKENS) => {}
                 None if member.is_some() => return Err(failed("the node has not reset itself")),
                 None => return Err(failed("without quorum, the node's watchdog cannot be relied on")),
             }

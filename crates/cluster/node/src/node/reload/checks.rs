@@ -1,5 +1,7 @@
 //! The changes that a running node cannot take up, or not without an outage.
 
+use std::sync::Arc;
+
 use cluster_conf::{Settings, WitnessLocation};
 use cluster_format::{NodeId, WITNESS};
 
@@ -50,18 +52,17 @@ pub(super) fn check_settings(node: &Node, new: &Settings) -> Result<(), Obstacle
 }
 
 pub(super) fn check_members(
-    node: &Node,
     state: &State,
     new: &Configured,
     links: &LinkTable,
     key: Key,
 ) -> Result<(), Obstacle> {
-    let (old, absences, now) = (node.settings(), state.absences.states(), now());
+    let (old, absences, now) = (Arc::clone(&state.settings), state.absences.states(), now());
     let has_lease = state.write_lease.until > now;
     for cluster_conf::Node { id, name, .. } in &old.nodes {
         let stays = name_in(&new.settings, *id) == Some(name);
         let keeps_address =
-            || links.addresses_of(*id).iter().any(|it| node.links.addresses_of(*id).contains(it));
+            || links.addresses_of(*id).iter().any(|it| state.links.addresses_of(*id).contains(it));
         match absences.get(id) {
             None if !stays => return Err(Obstacle::RemovesMember(name.clone())),
             None if !keeps_address() => return Err(Obstacle::Readdresses(name.clone())),
@@ -90,7 +91,7 @@ pub(super) fn check_members(
     let keeps_witness = location(&old) == location(&new.settings)
         && match location(&old) {
             Some(WitnessLocation::Machine(_)) => {
-                key == new.key && (is_same || node.links.reads_terms(WITNESS))
+                key == new.key && (is_same || state.links.reads_terms(WITNESS))
             }
             _ => is_same,
         };

@@ -1,12 +1,12 @@
 //! The coordinator's dealings with absent nodes: it pools what the members know, and has unclean ones fenced.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Instant;
 
 use cluster_controller::{Accounted, Holds, Situation, left_running, primitive_id};
 use cluster_format::NodeId;
 use cluster_manager_api::{Level, Report};
 use cluster_model::{Attributes, Configuration, NoQuorumPolicy, Takeover};
+use threads::Instant;
 
 use super::Term;
 use crate::node::{AbsenceState, AbsenceStates};

@@ -3,15 +3,15 @@
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering::Relaxed;
-use std::sync::mpsc::Sender;
 use std::time::Duration;
+
+use threads::mpsc::Sender;
 
 use super::{Coordinator, Event, POLL_INTERVAL};
 use crate::channel::{Channel, Channels, Link};
 use crate::node::MembershipStatus;
 use crate::resources::message::{CoordinatorMessage, WireViewId, wire_view_id};
+use crate::shutdown::Shutdown;
 
 /// The pause between attempts to connect to a member.
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(50);
@@ -21,18 +21,13 @@ const TLS_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Coordinator {
     /// Starts a thread for each member and one that watches the membership. They end once `is_over` is set.
-    pub(super) fn connect(
-        &self,
-        membership: &MembershipStatus,
-        inbox: &Sender<Event>,
-        is_over: &Arc<AtomicBool>,
-    ) {
+    pub(super) fn connect(&self, membership: &MembershipStatus, inbox: &Sender<Event>, is_over: &Shutdown) {
         let view: WireViewId = wire_view_id(membership.view);
         for name in membership.members.keys() {
             let (name, node, channels) = (name.clone(), Arc::clone(&self.node), Arc::clone(&self.channels));
-            let (inbox, is_over) = (inbox.clone(), Arc::clone(is_over));
-            std::thread::spawn(move || {
-                for attempt in (0_usize..).take_while(|_| !is_over.load(Relaxed)) {
+            let (inbox, is_over) = (inbox.clone(), is_over.clone());
+            threads::spawn(move || {
+                for attempt in (0_usize..).take_while(|_| !is_over.is_set()) {
                     // A reload may have changed them.
                     let addresses = node.membership().members.remove(&name).unwrap_or_default();
                     let address = attempt.checked_rem(addresses.len()).map(|link| addresses[link]);
@@ -40,14 +35,14 @@ impl Coordinator {
                     let ended =
                         address.map_or(Ok(()), |address| follow(&name, address, &channels, view, &inbox));
                     let is_refused: bool = ended.is_err_and(|why| tls::Error::within(&why).is_some());
-                    std::thread::sleep(if is_refused { TLS_RETRY_INTERVAL } else { RECONNECT_INTERVAL });
+                    threads::sleep(if is_refused { TLS_RETRY_INTERVAL } else { RECONNECT_INTERVAL });
                 }
             });
         }
-        let (node, inbox, is_over) = (Arc::clone(&self.node), inbox.clone(), Arc::clone(is_over));
+        let (node, inbox, is_over) = (Arc::clone(&self.node), inbox.clone(), is_over.clone());
         let mut before: MembershipStatus = membership.clone();
-        std::thread::spawn(move || {
-            while !is_over.load(Relaxed) {
+        threads::spawn(move || {
+            while !is_over.is_set() {
                 let now: MembershipStatus = node.wait_for_membership_change(&before, POLL_INTERVAL);
                 if now != before && inbox.send(Event::MembershipChanged).is_err() {
                     return;

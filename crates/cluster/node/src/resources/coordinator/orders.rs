@@ -51,7 +51,7 @@ impl Term<'_> {
     /// Starts to fence a member. The membership protocol then notices that it is gone.
     pub(super) fn fence(&self, name: &str, action: &'static str, delay: Duration) {
         let (node, name, inbox) = (Arc::clone(&self.coordinator.node), name.to_owned(), self.inbox.clone());
-        std::thread::spawn(move || {
+        threads::spawn(move || {
             if let Err(why) = node.fence_member(&name, action, delay) {
                 tracing::error!(
                     node = name,

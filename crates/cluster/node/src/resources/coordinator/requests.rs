@@ -7,9 +7,9 @@ use cluster_cib::{EditError, Element, NewFindings, NotXml, Reading};
 use cluster_controller::MemberReport;
 use cluster_manager_api::{Adjustment, Level, Reply, Report, Request, Status};
 use cluster_model::Configuration;
-use jiff::Zoned;
 
 use super::{Requester, Term};
+use crate::clock;
 use crate::node::{AbsenceState, Devices, FencingError, Node};
 use crate::resources::cib::{Cib, version};
 use crate::resources::message::CoordinatorMessage;
@@ -171,7 +171,7 @@ impl Term<'_> {
         cib.set("epoch", epoch.saturating_add(1).to_string());
         cib.set("num_updates", "0");
         // Pacemaker's bookkeeping attributes, which tools display.
-        cib.set("cib-last-written", Zoned::now().strftime("%a %b %e %T %Y").to_string());
+        cib.set("cib-last-written", clock::local_time().strftime("%a %b %e %T %Y").to_string());
         for (name, value) in [("update-origin", member), ("update-client", "crm"), ("update-user", "root")] {
             cib.set(name, value);
         }
@@ -181,8 +181,8 @@ impl Term<'_> {
 
     /// Whether several nodes write to the same data, one of them cannot be fenced, and that has not been accepted.
     fn risks_data(&self, cib: &Element) -> bool {
-        let reading: Reading = cluster_cib::read(cib, &Zoned::now());
-        let devices: Devices = Devices::of(&reading.configuration);
+        let reading: Reading = cluster_cib::read(cib, &clock::local_time());
+        let devices: Devices = Devices::of(&reading.configuration, self.coordinator.node.host().clone());
         let node: &Node = &self.coordinator.node;
         let can_fence = node.names().all(|(_, name)| node.has_methods(&name) || devices.can_fence(&name));
         reading.needs_fencing && !can_fence && !reading.accepts_data_loss

@@ -2,8 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use cluster_agents::alerts::{Dispatcher, Event};
@@ -12,8 +10,10 @@ use cluster_manager_api::member_status;
 use cluster_model::{Attributes, Call, OperationRecord, Outcome, exit_code};
 
 use super::{POLL_INTERVAL, ResourceService, State};
+use crate::clock;
 use crate::node::Node;
 use crate::resources::now;
+use crate::shutdown::Shutdown;
 
 /// How long the exit of the daemon waits for the alerts of its last stops.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -27,12 +27,12 @@ pub(super) struct Alerts {
 
 impl ResourceService {
     /// Reports changes of the membership and ended fencings, until the shutdown flag is set.
-    pub fn alert_of_nodes(&self, shutdown: &AtomicBool) {
-        let began_us = jiff::Timestamp::now().as_microsecond();
+    pub fn alert_of_nodes(&self, shutdown: &Shutdown) {
+        let began_us = clock::timestamp().as_microsecond();
         let mut before = self.node.membership();
         let mut ids = self.node_ids();
         let mut reported: BTreeSet<(u64, u64)> = BTreeSet::new();
-        while !shutdown.load(Relaxed) {
+        while !shutdown.is_set() {
             let current = self.node.wait_for_membership_change(&before, POLL_INTERVAL);
             let mut history = self.node.fencing_history();
             history.retain(|event| event.state != EventState::Pending && event.changed_us >= began_us);

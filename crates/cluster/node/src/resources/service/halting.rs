@@ -2,28 +2,27 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering::Relaxed;
-use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use cluster_controller::{Extent, Halt, Task, kept_without_quorum, limits, primitive_id};
 use cluster_manager_api::{Condition, Instance, Level, Reply, Report, Request};
 use cluster_model::{Call, ClusterOptions, Configuration, NoQuorumPolicy, Takeover};
+use threads::{Instant, JoinHandle};
 
 use super::ResourceService;
 use crate::node::{MembershipStatus, Node};
 use crate::resources::message::wire_view_id;
 use crate::resources::now;
+use crate::shutdown::Shutdown;
 
 const POLL: Duration = Duration::from_millis(20);
 
 impl ResourceService {
     /// Stops what runs here when the others may go on without this node, and ends the sessions of earlier views.
-    pub fn guard(self: &Arc<Self>, shutdown: &AtomicBool) {
+    pub fn guard(self: &Arc<Self>, shutdown: &Shutdown) {
         let mut before: MembershipStatus = self.node.membership();
         let mut self_fencing: Option<JoinHandle<()>> = None;
-        while !shutdown.load(Relaxed) {
+        while !shutdown.is_set() {
             // A new view gets its write lease in less than this, even from a witness that waits for lost nodes.
             let now: MembershipStatus = self.node.wait_for_membership_change(&before, self.node.token() * 2);
             if now.view != before.view {
@@ -79,7 +78,7 @@ impl ResourceService {
                 );
             }
         };
-        is_due.then(|| std::thread::spawn(fence))
+        is_due.then(|| threads::spawn_joinable("suicide", fence))
     }
 
     fn apply_no_quorum_policy(self: &Arc<Self>) {
@@ -120,7 +119,7 @@ impl ResourceService {
                 status.reports.remove(self.node.own_name());
                 return Some(status.reports.into_values().collect());
             }
-            std::thread::sleep(POLL);
+            threads::sleep(POLL);
         }
         None
     }

@@ -1,11 +1,11 @@
 //! Runs the executor's jobs, each in a thread of its own.
 
 use std::sync::Arc;
-use std::time::Instant;
 
 use cluster_controller::{Completion, Job};
 use cluster_manager_api::Level;
 use cluster_model::{Call, Outcome};
+use threads::Instant;
 
 use super::{ResourceService, State};
 use crate::resources::now;
@@ -19,7 +19,7 @@ impl ResourceService {
     pub(super) fn start_jobs(self: &Arc<Self>, state: &mut State) -> bool {
         for job in state.executor.poll(now()) {
             let service: Arc<Self> = Arc::clone(self);
-            std::thread::spawn(move || service.run_job(job));
+            threads::spawn(move || service.run_job(job));
         }
         let is_changed: bool = state.executor.take_changed();
         if is_changed {
@@ -27,7 +27,7 @@ impl ResourceService {
             let weight: usize = count(Level::Started) + PROMOTED_WEIGHT * count(Level::Promoted);
             self.node.set_weight(weight.try_into().unwrap_or(u32::MAX));
             state.queue_report();
-            state.publish();
+            self.publish(state);
             state.alert_of_attributes(&self.node);
         }
         is_changed
@@ -36,7 +36,7 @@ impl ResourceService {
     fn run_job(self: &Arc<Self>, job: Job) {
         let mut state = match job {
             Job::Agent(call) => {
-                self.orphans.await_all();
+                self.node.host().await_orphans();
                 self.release_before(&call);
                 let began = Instant::now();
                 let outcome: Outcome = self.call_agent(call.clone());
@@ -72,7 +72,7 @@ impl ResourceService {
             let members: Vec<String> = self.node.membership().members.into_keys().collect();
             call.meta.insert("members".to_owned(), members.join(" "));
         }
-        cluster_agents::run(&call)
+        self.node.host().run_agent(&call)
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::{Arc, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use cluster_api::dlm::admin::{Reply, Request};
 use cluster_controller::Extent;
@@ -11,6 +11,7 @@ use cluster_manager_api::{Condition, Level, Report};
 use cluster_model::{Call, Definition};
 use control::readiness;
 use observe::{Subject, condition};
+use threads::Instant;
 
 use super::unmounting::Dependents;
 use super::{ResourceService, State};
@@ -139,7 +140,7 @@ impl ResourceService {
                     points => points.join(", "),
                 });
             }
-            std::thread::sleep(POLL);
+            threads::sleep(POLL);
         }
     }
 

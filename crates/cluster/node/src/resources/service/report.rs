@@ -72,10 +72,14 @@ impl ResourceService {
         self.state().subjects()
     }
 
+    pub(super) fn publish(&self, state: &State) {
+        self.node.host().publish(Kind::Resource, &|| state.subjects());
+    }
+
     /// Keeps track of what runs on the other nodes, for ever.
     pub fn survey(self: &Arc<Self>) {
         loop {
-            std::thread::sleep(SURVEY_INTERVAL);
+            threads::sleep(SURVEY_INTERVAL);
             let Status { mut reports, obstacles, .. } = match self.handle_request(Request::Status) {
                 Reply::Status(status) => *status,
                 _ => Status::default(),
@@ -94,16 +98,12 @@ impl ResourceService {
             let count = |id: &str| state.survey.misses.get(id).map_or(1, |count| count.saturating_add(1));
             state.survey.misses =
                 missing.map(|(_, primitive)| (primitive.id.clone(), count(&primitive.id))).collect();
-            state.publish();
+            self.publish(&state);
         }
     }
 }
 
 impl State {
-    pub(super) fn publish(&self) {
-        observe::publish_all(Kind::Resource, self.subjects());
-    }
-
     fn subjects(&self) -> Vec<Subject> {
         let own: Report = self.executor.report();
         let instances: BTreeMap<&str, Instances<'_>> = self.survey.instances(&own);

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::mpsc::Receiver;
 use std::time::Duration;
 
 use cluster_manager_api::{AttributeUpdate, Reply, Request, Status};
+use threads::mpsc::Receiver;
 
 use super::{ResourceService, State};
 use crate::resources::now;

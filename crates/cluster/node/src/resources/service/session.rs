@@ -2,21 +2,19 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
-use std::net::{Shutdown, TcpListener, TcpStream};
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering::Relaxed;
-use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_cib::Element;
 use cluster_controller::{Origin, Task, Ticket};
 use cluster_manager_api::{Level, Reply, Request};
 use cluster_model::{Attributes, Call};
+use threads::MutexGuard;
+use threads::mpsc::{Receiver, Sender, channel};
 
 use super::{ResourceService, SAVE_TIMEOUT, State};
-use crate::admission;
 use crate::channel::{Channel, ChannelSender, Link};
+use crate::host::{Listener, Socket};
 use crate::node::MembershipStatus;
 use crate::resources::cib::Cib;
 use crate::resources::message::{
@@ -33,7 +31,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) struct Session {
     number: u64,
     view: WireViewId,
-    stream: TcpStream,
+    socket: Arc<dyn Socket>,
     /// The coordinator is later than release 0.1.0.
     is_capable: bool,
     /// The number of the coordinator's last numbered message.
@@ -90,12 +88,9 @@ impl Session {
 }
 
 impl ResourceService {
-    /// Accepts connections from other nodes, until the shutdown flag is set.
-    pub fn listen(self: &Arc<Self>, listener: &TcpListener, shutdown: &AtomicBool) {
-        while let Some((stream, caller)) = admission::accept(listener) {
-            if shutdown.load(Relaxed) {
-                return;
-            }
+    /// Accepts connections from other nodes, until the listener is stopped.
+    pub fn listen(self: &Arc<Self>, listener: &dyn Listener) {
+        while let Some((stream, caller)) = listener.accept() {
             if !self.node.is_node(caller) {
                 continue;
             }
@@ -126,15 +121,15 @@ impl ResourceService {
         if wire_view_id(membership.view) != view {
             return Ok(());
         }
-        let number: u64 = self.begin_session(view, to.clone_stream()?);
+        let number: u64 = self.begin_session(view, Arc::clone(to.socket()));
         let service: Arc<Self> = Arc::clone(self);
-        std::thread::spawn(move || service.send_outbox(number, to));
+        threads::spawn(move || service.send_outbox(number, to));
         while from.receive().is_ok_and(|message| self.handle_message(number, message)) {}
         self.end_session_if(|session| session.number == number);
         Ok(())
     }
 
-    fn begin_session(&self, view: WireViewId, stream: TcpStream) -> u64 {
+    fn begin_session(&self, view: WireViewId, socket: Arc<dyn Socket>) -> u64 {
         let mut state = self.state();
         state.end_session();
         state.sessions += 1;
@@ -150,7 +145,7 @@ impl ResourceService {
         state.session = Some(Session {
             number: state.sessions,
             view,
-            stream,
+            socket,
             is_capable: false,
             received: 0,
             lockspaces_received: 0,
@@ -264,14 +259,15 @@ impl ResourceService {
                 if let Some(call) = state.executor.notification(&resource, "post", action, &node) {
                     // It bypasses the resource's queue, where an action may be hanging on the lost peer.
                     let service: Arc<Self> = Arc::clone(self);
-                    std::thread::spawn(move || service.call_agent(call));
+                    threads::spawn(move || drop(service.call_agent(call)));
                 }
             }
             CoordinatorMessage::AnnounceAddresses => {
                 let calls =
                     state.executor.active(Level::Started).map(|(_, own)| own.call("monitor", Duration::ZERO));
                 for call in calls.filter(|call: &Call| call.agent.name == "IPaddr2") {
-                    std::thread::spawn(move || cluster_agents::announce(&call));
+                    let host = Arc::clone(self.node.host());
+                    threads::spawn(move || host.announce_address(&call));
                 }
             }
             CoordinatorMessage::Lockspaces(update) => {
@@ -320,7 +316,7 @@ impl State {
     /// Dropping the session fails the requests that wait for a reply.
     fn end_session(&mut self) {
         if let Some(ended) = self.session.take() {
-            let _ = ended.stream.shutdown(Shutdown::Both);
+            ended.socket.shutdown();
             self.executor.withdraw(Origin::Session(ended.number));
         }
     }

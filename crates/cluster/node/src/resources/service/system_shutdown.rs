@@ -4,10 +4,11 @@
 //! storage below it are therefore left for later, unless a unit is ordered behind them.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use cluster_manager_api::Level;
 use cluster_model::Agent;
+use threads::Instant;
 
 use super::{POLL_INTERVAL, ResourceService, State};
 
@@ -73,7 +74,7 @@ impl ResourceService {
         if must_wait() {
             self.state().deferral.waiting += 1;
             while must_wait() {
-                std::thread::sleep(POLL_INTERVAL);
+                threads::sleep(POLL_INTERVAL);
             }
             self.state().deferral.waiting -= 1;
         }

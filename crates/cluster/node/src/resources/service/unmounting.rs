@@ -2,11 +2,12 @@
 
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use block::mountinfo::{self, Mount};
 
 use cluster_agents::is_shutting_down;
+use threads::Instant;
 
 const GFS2: &str = "fuseblk.gfs2";
 
@@ -30,6 +31,9 @@ impl Dependents {
     pub fn find(pids: &[u32], managed: &[&Path]) -> Self {
         let command_line = |pid: &u32| std::fs::read(format!("/proc/{pid}/cmdline")).ok();
         let devices: Vec<String> = pids.iter().filter_map(|pid| served_device(&command_line(pid)?)).collect();
+        if devices.is_empty() {
+            return Self::default();
+        }
         Self::among(&mountinfo::own().unwrap_or_default(), &devices, managed)
     }
 

@@ -65,8 +65,9 @@ impl Cluster {
         std::fs::write(&agent, AGENT).unwrap();
         std::fs::set_permissions(&agent, std::fs::Permissions::from_mode(0o755)).unwrap();
         let configuration = cluster_cib::read(&cib, &jiff::Zoned::now()).configuration;
-        let devices = Devices::with_programs(&configuration, |_| Some(agent.clone()));
-        let (runner, executors, waited) = Default::default();
+        let system = std::sync::Arc::new(crate::host::System::default());
+        let devices = Devices::with_programs(&configuration, system.clone(), |_| Some(agent.clone()));
+        let (runner, (executors, waited)) = (Runner::new(system), Default::default());
         Self { devices, runner, directory, executors, waited }
     }
 

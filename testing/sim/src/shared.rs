@@ -1,4 +1,4 @@
-//! State that the simulation shares with the file system's callbacks, which must be `Send` and `Sync`.
+//! State that the simulation shares with the product's callbacks, which must be `Send` and `Sync`.
 
 use std::sync::{Mutex, PoisonError};
 

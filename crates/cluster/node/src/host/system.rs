@@ -1,0 +1,20 @@
+//! The real machine.
+
+mod network;
+mod programs;
+mod storage;
+
+use std::sync::{Mutex, OnceLock};
+
+use cluster_agents::Orphans;
+use control::Client;
+
+pub use network::SystemSocket;
+
+#[derive(Default)]
+pub struct System {
+    orphans: OnceLock<Orphans>,
+    /// Idle connections. A call takes its connection out, so that it holds up no other.
+    drbd: Mutex<Option<Client>>,
+    sbd: Mutex<Option<Client>>,
+}
