@@ -80,7 +80,7 @@ const THREADS: [(&str, Work); 12] = [
     ("views", |it| it.node.persist_views(it.view_store(), &it.shutdown)),
     ("connections", |it| it.node.watch_connections(|| it.dlm.stuck_peers(), &it.shutdown)),
     ("sbd", |it| it.node.report_to_sbd(|| it.resources.is_stopping(), &it.shutdown)),
-    ("drbd-lease", |it| drbd_lease::renew(&it.node, &*it.host, &it.shutdown)),
+    ("drbd-lease", |it| drbd_lease::renew(&it.node, &it.shutdown)),
     ("listeners", |it| it.listeners.serve(&it.node, &it.resources, &it.dlm, &it.shutdown)),
     ("tls-mode", |it| it.channels.follow_mode(&it.shutdown)),
     ("guard", |it| it.resources.guard(&it.shutdown)),
@@ -158,13 +158,11 @@ impl Daemon {
             self.host.raise_priority();
         }
         let ran = self.node.run(self.mode, &self.shutdown);
-        if ran.is_err() {
-            self.node.suppress_leave();
-        }
+
         self.shutdown.set();
         running.into_iter().for_each(threads::JoinHandle::join);
-        self.node.release_watchdog(self.resources.has_active_resources());
-        ran
+        ran?.iter().for_each(|farewell| self.node.release(farewell, self.resources.has_active_resources()));
+        Ok(())
     }
 
     /// Moves the resources away, and then makes [`run`](Self::run) leave the cluster.

@@ -6,6 +6,7 @@ mod admin;
 mod corosync;
 mod driving;
 mod exclusion;
+mod farewell;
 mod fencing;
 mod heartbeats;
 mod reload;
@@ -45,6 +46,7 @@ use unblocking::Unblocking;
 
 pub use absences::{AbsenceState, AbsenceStates};
 pub use corosync::{CONTROLD_GROUP, DAEMON_GROUP};
+pub use farewell::Farewell;
 pub use fencing::{Devices, FencerMessage, FencingError};
 pub use succession::{NodeObstacle, NodeSnapshot};
 
@@ -88,6 +90,8 @@ pub struct MembershipStatus {
     pub is_cut_off: bool,
     /// How many times this node has been evicted since the daemon started.
     pub evictions: u64,
+    /// The resources have not been stopped since the last of those times.
+    pub is_evicted: bool,
     /// This node may fence others: it has quorum, with or without the witness, is one of a two-node cluster, or
     /// has lost quorum under `no-quorum-policy=ignore`.
     pub may_fence: bool,
@@ -116,6 +120,10 @@ struct State {
     /// A write lease that takes effect once the id of its membership view has been saved to disk.
     pending_lease: Option<WriteLease>,
     eviction_count: u64,
+    /// The number of evictions after which the resources have been stopped.
+    handled_evictions: u64,
+    /// The CIB has a resource of `ocf:lockstep:drbd`.
+    manages_mirrors: bool,
     /// When each node last joined, left, was lost and was fenced.
     times: BTreeMap<u32, NodeTimes>,
     /// Heartbeats that wait to be broadcast through Corosync.
@@ -141,6 +149,7 @@ struct State {
     unsaved_view: Option<String>,
     /// Why the witness disk cannot be used.
     witness_problem: Option<String>,
+    corosync_problem: Option<String>,
 }
 
 impl Node {
@@ -177,6 +186,8 @@ impl Node {
             persisted_view: last_write_view,
             pending_lease: None,
             eviction_count: 0,
+            handled_evictions: 0,
+            manages_mirrors: false,
             times: BTreeMap::new(),
             corosync_outbox: Vec::new(),
             unfenced: BTreeSet::new(),
@@ -192,6 +203,7 @@ impl Node {
             installed_at: now(),
             unsaved_view: None,
             witness_problem: None,
+            corosync_problem: None,
             settings: Arc::new(settings),
         };
         let (own_name, runner) = (state.name_of(id), Arc::new(Runner::new(host.clone())));
@@ -208,16 +220,17 @@ impl Node {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Runs the membership protocol until the shutdown flag is set, then leaves the cluster.
+    /// Runs the membership protocol until the shutdown flag is set, then leaves the cluster. Returns `None` if it
+    /// has not announced that.
     ///
     /// # Errors
     /// If a heartbeat socket fails.
-    pub fn run(&self, mode: Mode, shutdown: &Shutdown) -> io::Result<()> {
+    pub fn run(&self, mode: Mode, shutdown: &Shutdown) -> io::Result<Option<Farewell>> {
         if mode == Mode::Builtin {
             return self.exchange_heartbeats(shutdown);
         }
         self.follow_corosync(mode == Mode::CorosyncWithControld, shutdown);
-        Ok(())
+        Ok((!self.is_silent()).then(Farewell::default))
     }
 
     /// Waits for a notification while `condition` holds, for at most `timeout`.
@@ -257,6 +270,20 @@ impl Node {
     /// has never been one.
     pub fn write_lease_deadline_ns(&self) -> Option<u64> {
         Some(self.state().write_lease.until.0).filter(|until| *until != 0)
+    }
+
+    /// The same for DRBD. Until an evicted node has demoted the mirrors that others may have taken over, it has expired.
+    pub fn drbd_lease_deadline_ns(&self) -> Option<u64> {
+        let state = self.state();
+        let is_withheld = state.manages_mirrors && state.eviction_count != state.handled_evictions;
+        Some(state.write_lease.until.0)
+            .filter(|until| *until != 0)
+            .map(|until| if is_withheld { 1 } else { until })
+    }
+
+    /// Records that the resources have been stopped after this many evictions.
+    pub fn set_handled_evictions(&self, evictions: u64) {
+        self.state().handled_evictions = evictions;
     }
 
     /// Returns the time in nanoseconds until which this node may write to shared storage (its write lease),
@@ -388,6 +415,7 @@ impl State {
             is_agreed: self.backend.is_agreed(),
             is_cut_off: self.backend.is_cut_off(now, &self.write_lease),
             evictions: self.eviction_count,
+            is_evicted: self.eviction_count != self.handled_evictions,
             may_fence: self.may_fence(),
             waits_for_fencing: self.backend.waits_for_fencing(),
             is_quorate_until_fencing: self.is_quorate_until_fencing(),

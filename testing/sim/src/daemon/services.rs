@@ -22,8 +22,7 @@ struct Instance {
     is_ready: bool,
     /// From the beginning of its promotion to the end of its demotion.
     is_promoted: bool,
-    /// Another node was promoted meanwhile, so DRBD's own fencing keeps this one's I/O suspended.
-    is_outdated: bool,
+
     is_broken: bool,
     resists_stop: bool,
 }
@@ -50,6 +49,17 @@ fn may_write(rack: &Rack, at: usize) -> bool {
 }
 
 impl State {
+    fn check_mirrors(&mut self, rack: &Rack) -> Result<(), String> {
+        let writers = Vec::from_iter(
+            self.of(MIRROR).filter(|(at, own)| own.is_promoted && may_write(rack, *at)).map(|(at, _)| at),
+        );
+        if writers.len() > 1 {
+            Err(format!("the mirror is promoted and may write on {writers:?}"))
+        } else {
+            Ok(())
+        }
+    }
+
     fn of<'a>(&'a mut self, id: &'a str) -> impl Iterator<Item = (usize, &'a mut Instance)> {
         self.instances
             .iter_mut()
@@ -115,10 +125,7 @@ impl Services {
         };
         let outages = [
             (is_missing(DATABASE, &|_, own| !own.is_broken), "the database does not run"),
-            (
-                is_missing(MIRROR, &|at, own| own.is_promoted && !own.is_outdated && may_write(rack, at)),
-                "no mirror may write",
-            ),
+            (is_missing(MIRROR, &|at, own| own.is_promoted && may_write(rack, at)), "no mirror may write"),
             (lacks(&|at| rack.has_lock_manager(at)), "a lock manager does not run"),
             (
                 locks_since_ns.is_some_and(|since| lacks(&|at| self.lock_users.was_granted_since(at, since))),
@@ -128,7 +135,7 @@ impl Services {
         outages.into_iter().find(|(is_out, _)| *is_out).map(|(_, what)| what.to_owned())
     }
 
-    fn begin(&self, state: &mut State, rack: &Rack, at: usize, id: &str, action: &str) -> Result<(), String> {
+    fn begin(&self, state: &mut State, at: usize, id: &str, action: &str) -> Result<(), String> {
         state.calls += 1;
         let key = (id.to_owned(), at);
         match action {
@@ -141,15 +148,7 @@ impl Services {
                 })
             }
             "promote" => {
-                for (other, instance) in state.of(id).filter(|(other, own)| *other != at && own.is_promoted) {
-                    if !std::mem::replace(&mut instance.is_outdated, true) && may_write(rack, other) {
-                        return Err(format!("{id} is promoted on {at}, and may still write on {other}"));
-                    }
-                }
-                state
-                    .instances
-                    .entry(key)
-                    .and_modify(|own| (own.is_promoted, own.is_outdated) = (true, false));
+                state.instances.entry(key).and_modify(|own| own.is_promoted = true);
                 Ok(())
             }
             "stop" if state.protected.contains(&at) && (state.is_frozen || id == LOCK_MANAGER) => {
@@ -165,9 +164,6 @@ impl Services {
             (_, None) => exit_code::NOT_RUNNING,
             ("monitor", Some(Instance { is_broken: true, .. }))
             | ("stop", Some(Instance { resists_stop: true, .. })) => exit_code::GENERIC,
-            ("monitor", Some(Instance { is_promoted: true, is_outdated: true, .. })) => {
-                exit_code::FAILED_PROMOTED
-            }
             ("monitor", Some(Instance { is_promoted: true, .. })) => exit_code::RUNNING_PROMOTED,
             (action, Some(instance)) => {
                 instance.is_ready |= action == "start";
@@ -198,7 +194,10 @@ impl Services {
 impl Agents for Services {
     fn run(&self, rack: &Arc<Rack>, at: usize, call: &Call) -> Outcome {
         let (id, action) = (primitive_id(&call.resource), call.action.as_str());
-        if let Err(why) = self.state.with(|state| self.begin(state, rack, at, id, action)) {
+        if let Err(why) = self
+            .state
+            .with(|state| self.begin(state, at, id, action).and_then(|()| state.check_mirrors(rack)))
+        {
             rack.fail(why);
         }
         let longest = if action == "monitor" || rack.draw(0, 10) > 0 { 50 * MS } else { 2000 * MS };

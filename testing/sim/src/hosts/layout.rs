@@ -70,7 +70,7 @@ impl Layout {
     pub fn corosync_conf(&self) -> String {
         let secauth = if self.key.is_some() { "on" } else { "off" };
         let mut text = format!(
-            "totem {{\nversion: 2\ncluster_name: sim\ntoken: {}\nsecauth: {secauth}\n}}\nnodelist {{\n",
+            "totem {{\nversion: 2\ncluster_name: sim\ntoken: {}\ntoken_coefficient: 0\nsecauth: {secauth}\n}}\nnodelist {{\n",
             self.token_ms
         );
         let mut line = |line: String| writeln!(text, "{line}").expect("a string takes any text");

@@ -69,17 +69,15 @@ impl RingState {
 impl Node {
     /// Follows Corosync's membership until shutdown, reconnecting whenever the connection fails.
     pub(super) fn follow_corosync(&self, has_dlm_controld: bool, shutdown: &Shutdown) {
-        let mut last_error: Option<CorosyncError> = None;
         while !shutdown.is_set() {
             let Err(why) = self.follow(has_dlm_controld, shutdown) else { return };
             // Without Corosync this node has no quorum, and stops its resources.
             self.handle_corosync_event(CorosyncEvent::Quorate(false));
-            if last_error.as_ref() != Some(&why) {
+            if self.state().corosync_problem.replace(why.to_string()) != Some(why.to_string()) {
                 tracing::error!(
                     why = why.to_string(),
                     "cannot use Corosync; this node has no quorum until it can. Check that Corosync is running"
                 );
-                last_error = Some(why);
             }
             threads::sleep(RETRY_INTERVAL);
         }
@@ -104,6 +102,7 @@ impl Node {
         if known != self.id {
             return Err(CorosyncError::NodeId { actual: known, configured: self.id });
         }
+        self.state().corosync_problem = None;
         let (mut ring_state, mut waits_since) = (RingState::default(), Some(Instant::now()));
         while !shutdown.is_set() {
             corosync::wait(&[group.socket(), quorum.socket()], self.heartbeat_interval());

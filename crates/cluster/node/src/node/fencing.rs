@@ -22,7 +22,7 @@ use std::time::Duration;
 use cluster_api::fencing::{Action, Order};
 use cluster_conf::Methods;
 use cluster_format::{Member, NodeId, ViewId};
-use cluster_model::{ClusterOptions, Configuration};
+use cluster_model::{ClusterOptions, Configuration, Primitive};
 use serde::{Deserialize, Serialize};
 
 use super::absences::UNKNOWN_INCARNATION;
@@ -64,9 +64,6 @@ pub(super) struct FencingState {
     /// The fence devices from the CIB, as opposed to those in cluster.conf.
     devices: Arc<Devices>,
     promises: Promises,
-    /// While this node leaves, the nodes that may have its promise and have not heard of that. `None` while
-    /// its watchdog must stay armed.
-    uninformed: Option<BTreeSet<NodeId>>,
     history: History,
     /// The view in which the other members' histories were last collected.
     collected_in: ViewId,
@@ -85,7 +82,7 @@ impl FencingState {
         Self {
             devices: Arc::new(Devices::of(&Configuration::default(), agents)),
             promises: Promises::default(),
-            uninformed: None,
+
             history: History::default(),
             collected_in: ViewId::default(),
             directed: Vec::new(),
@@ -116,8 +113,11 @@ impl Node {
     /// Applies the fence devices, and the cluster properties that affect fencing.
     pub fn configure(&self, configuration: &Configuration) {
         let devices = Arc::new(Devices::of(configuration, self.host.clone()));
+        let is_mirror =
+            |own: &Primitive| own.agent.name == "drbd" && own.agent.provider.as_deref() == Some("lockstep");
         let mut state = self.state();
         state.options = configuration.options.clone();
+        state.manages_mirrors = configuration.primitives().any(is_mirror);
         let before = std::mem::replace(&mut state.fencing.devices, Arc::clone(&devices));
         drop(state);
         let (own, timeout): (&str, Duration) = (self.own_name(), configuration.options.fence_timeout);

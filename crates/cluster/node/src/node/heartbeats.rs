@@ -1,22 +1,17 @@
-//! The loop of the built-in membership: receives heartbeats, keeps the protocol's timers, and announces a clean leave.
+//! The loop of the built-in membership: receives heartbeats and keeps the protocol's timers.
 
 use std::io;
 use std::time::Duration;
 
 use cluster_engine::Event;
-use cluster_format::Heartbeat;
 
-use super::Node;
+use super::{Farewell, Node};
 use crate::clock::now;
 use crate::links::{DATAGRAM_BYTES_MAX, is_transient};
 use crate::shutdown::Shutdown;
 
-/// How many times a clean leave is announced. If all are lost, the other nodes treat this one as lost.
-const LEAVE_HEARTBEATS: u32 = 3;
-const LEAVE_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(20);
-
 impl Node {
-    pub(super) fn exchange_heartbeats(&self, shutdown: &Shutdown) -> io::Result<()> {
+    pub(super) fn exchange_heartbeats(&self, shutdown: &Shutdown) -> io::Result<Option<Farewell>> {
         let mut buffer = vec![0; DATAGRAM_BYTES_MAX];
         while !shutdown.is_set() {
             let deadline =
@@ -37,11 +32,11 @@ impl Node {
                 self.handle_locked(&mut state, event);
             }
         }
-        if self.is_silent() { Ok(()) } else { self.announce_leave(&mut buffer) }
+        (!self.is_silent()).then(|| self.announce_leave(&mut buffer)).transpose()
     }
 
     /// Waits up to `timeout`, and takes one datagram from each link. Junk ends the wait too, so it cannot delay the timers.
-    fn receive_events(&self, buffer: &mut [u8], timeout: Duration) -> io::Result<Vec<Event>> {
+    pub(super) fn receive_events(&self, buffer: &mut [u8], timeout: Duration) -> io::Result<Vec<Event>> {
         let (sockets, mut events) = (self.state().links.sockets(), Vec::new());
         self.host.await_datagram(&sockets, timeout)?;
         for socket in sockets {
@@ -54,31 +49,5 @@ impl Node {
             }
         }
         Ok(events)
-    }
-
-    /// Goes on for up to a token while a node may still count on this one's watchdog.
-    fn announce_leave(&self, buffer: &mut [u8]) -> io::Result<()> {
-        let (me, until) = (self.me(), now() + self.token());
-        let knows_of_leave = |heartbeat: &Heartbeat| {
-            heartbeat.is_leaving || heartbeat.entries.iter().any(|entry| entry.member == me && entry.is_gone)
-        };
-        self.state().begin_farewell();
-        for count in 0.. {
-            if count >= LEAVE_HEARTBEATS && (now() >= until || !self.state().fencing.is_relied_on()) {
-                break;
-            }
-            self.handle(Event::Leave);
-            let next = now() + LEAVE_HEARTBEAT_INTERVAL;
-            while now() < next {
-                for event in self.receive_events(buffer, next.since(now()))? {
-                    if let Event::Heartbeat(heartbeat) = event
-                        && knows_of_leave(&heartbeat)
-                    {
-                        self.state().fencing.note_farewell(heartbeat.from.node);
-                    }
-                }
-            }
-        }
-        Ok(())
     }
 }

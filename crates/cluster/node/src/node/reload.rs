@@ -117,14 +117,16 @@ impl Node {
         let others = members.iter().filter(|member| member.node != self.id);
         let asked: Vec<_> =
             others.map(|member| (*member, self.send(*member, PeerRequest::Reload(step)))).collect();
-        let mut answers = vec![(self.own_name().to_owned(), self.take_reload_step(step))];
-        answers.extend(asked.into_iter().map(|(member, pending)| match self.receive(pending) {
-            Some(PeerReply::Reloaded(result)) => (self.state().name_of(member.node), result),
-            _ => (
-                self.state().name_of(member.node),
-                Err("no answer; it is unreachable, or runs release 0.2.0 or earlier".to_owned()),
-            ),
-        }));
+        let answer = |(member, pending): (Member, _)| {
+            let result = match self.receive(pending) {
+                Some(PeerReply::Reloaded(result)) => result,
+                _ => Err("no answer; it is unreachable, or runs release 0.2.0 or earlier".to_owned()),
+            };
+            (self.state().name_of(member.node), result)
+        };
+        let mut answers: Vec<_> = asked.into_iter().map(answer).collect();
+        // This node goes last, because its step may change how it connects to the others.
+        answers.insert(0, (self.own_name().to_owned(), self.take_reload_step(step)));
         answers
             .into_iter()
             .map(|(node, result)| result.map(|it| (node.clone(), it)).map_err(|why| (node, why)))

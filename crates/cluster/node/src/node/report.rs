@@ -9,6 +9,7 @@ use support::Risk;
 use super::{Node, State};
 use crate::clock::now;
 use crate::membership::MembershipBackend;
+use crate::witness_disk;
 
 /// Members agree on a view within this many tokens, even with a hung disk.
 const AGREEMENT_TOKENS: u32 = 4;
@@ -63,8 +64,15 @@ impl State {
         }
         let absent: Vec<&str> =
             status.nodes.iter().filter(|node| !node.is_member).map(|node| &*node.name).collect();
-        subject.set("unblock_command", unblock_command(&absent, votes));
-        if !is_quorate {
+        subject.set("unblock_command", unblock_command(&status, &absent));
+        if let Some(why) = &self.corosync_problem {
+            subject.set("start_command", "systemctl start corosync");
+            subject.raise_for(
+                &condition::DAEMON_NOT_RUNNING,
+                "corosync",
+                format!("cannot use Corosync: {why}"),
+            );
+        } else if !is_quorate {
             subject.raise(&condition::CLUSTER_NO_QUORUM, why_no_lease(&status, self, &absent.join(", ")));
         }
         if let Some(why) = &self.unsaved_view {
@@ -73,10 +81,10 @@ impl State {
         self.check_peers(&mut subject);
         self.check_sbd(&mut subject);
         status.nodes.iter().for_each(|node| check_node(&mut subject, node, self));
-        if status.witness_votes.is_some()
-            && !status.has_witness
-            && matches!(self.backend, MembershipBackend::Builtin(_))
-        {
+        // A quorum disk is asked for its vote only when that is needed.
+        let is_idle_disk =
+            witness_disk::device(&self.settings).is_some() && self.witness_problem.is_none() && is_quorate;
+        if status.witness_votes.is_some() && !status.has_witness && !is_idle_disk && !status.is_on_corosync {
             let reason =
                 self.witness_problem.as_deref().unwrap_or("this node does not have the witness's vote");
             subject.raise(&condition::CLUSTER_WITNESS_DOWN, reason);
@@ -154,10 +162,16 @@ impl State {
 }
 
 /// The command with which an administrator lets this partition continue.
-fn unblock_command(absent: &[&str], votes: u32) -> String {
+fn unblock_command(status: &Status, absent: &[&str]) -> String {
+    let expect = format!("corosync-quorumtool -e {}", status.total_votes());
+    let confirm = format!("lockstep cluster confirm-off {}", absent.join(" "));
     match absent {
-        [] => format!("corosync-quorumtool -e {votes}"),
-        _ => format!("lockstep cluster confirm-off {}", absent.join(" ")),
+        [] => expect,
+        // A confirmation does not change how Corosync counts.
+        _ if status.is_on_corosync && status.total_votes() < status.needed_votes() => {
+            format!("{confirm} && {expect}")
+        }
+        _ => confirm,
     }
 }
 
@@ -167,6 +181,8 @@ fn why_no_lease(status: &Status, state: &State, absent: &str) -> String {
         format!("this partition has {votes} of the {needed} votes needed")
     } else if absent.is_empty() {
         "waiting for the members' votes".to_owned()
+    } else if let Some(node) = status.nodes.iter().find(|node| !node.is_member && state.is_heard(node.id)) {
+        format!("{} is running, but is no member, and may still be writing", node.name)
     } else if status.is_waiting_for_all {
         format!("after its start, this node waits for {absent} (`wait_for_all`)")
     } else if state.backend.builtin().is_some_and(|own| own.differing_nodes().next().is_some()) {

@@ -82,8 +82,6 @@ struct State {
     is_halting: bool,
     /// The active resources ran while the others went on without this node.
     is_evicted: bool,
-    /// The number of evictions after which the resources have been stopped.
-    handled_evictions: u64,
 }
 
 impl ResourceService {
@@ -114,7 +112,6 @@ impl ResourceService {
             reported_busy: String::new(),
             is_halting: false,
             is_evicted: false,
-            handled_evictions: 0,
         };
         state.apply_cib(&node);
         let saver = Saver::spawn(store.path().to_owned(), move |cib: &String| store.write(cib));

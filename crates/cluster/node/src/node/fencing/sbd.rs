@@ -15,7 +15,6 @@ use cluster_sbd::protocol::{Report, Request};
 use observe::{Subject, condition};
 use threads::JoinHandle;
 
-use super::FencingState;
 use super::peers::{PeerReply, PeerRequest};
 use crate::clock::now;
 use crate::membership::is_lease_valid;
@@ -61,17 +60,6 @@ impl Node {
         announcer.into_iter().for_each(JoinHandle::join);
     }
 
-    /// Disarms the watchdog after a clean leave, unless a node that may have missed the leave would count resources as
-    /// stopped that go on running.
-    pub fn release_watchdog(&self, has_active_resources: bool) {
-        let state = self.state();
-        let (me, has_left) = (state.backend.me(), state.fencing.uninformed.is_some());
-        if has_left && !(has_active_resources && state.fencing.is_relied_on()) {
-            drop(state);
-            self.host.call_sbd(Request::Release(me.incarnation));
-        }
-    }
-
     /// Every message between fencers carries the sender's promise. This one is known to all releases, and has no effect.
     fn announce_promise(&self, shutdown: &Shutdown) {
         let (mut informed, mut members) = (BTreeSet::new(), Vec::new());
@@ -108,18 +96,6 @@ impl Node {
     pub(super) fn reset_self(&self, action: Action) {
         // The member that has asked sees whether this node disappears.
         self.host.call_sbd(Request::Fence { powers_off: action == Action::Off });
-    }
-}
-
-impl FencingState {
-    /// Whether this node is leaving, and another may still expect it to be reset.
-    pub(in crate::node) fn is_relied_on(&self) -> bool {
-        self.uninformed.as_ref().is_some_and(|nodes| !nodes.is_empty())
-    }
-
-    /// `node` has heard of this node's leave, or leaves itself.
-    pub(in crate::node) fn note_farewell(&mut self, node: NodeId) {
-        self.uninformed.iter_mut().for_each(|nodes| _ = nodes.remove(&node));
     }
 }
 
@@ -214,14 +190,10 @@ impl State {
         }
     }
 
-    pub(in crate::node) fn begin_farewell(&mut self) {
-        let has_promised = self.fencing.promises.of(self.backend.me()).is_some();
-        let others =
-            self.member_ids().into_iter().filter(|node| *node != self.id()).chain(self.former_members());
-        let uninformed = others.filter(|_| has_promised).collect();
-        // A node whose lease has ended may count as reset already.
-        let is_due = has_promised && self.health(true).0.healthy_until_ns <= now().0;
-        self.fencing.uninformed = (!is_due).then_some(uninformed);
+    /// Whether a node that stops now may already count as reset.
+    pub(in crate::node) fn is_reset_due(&self) -> bool {
+        self.fencing.promises.of(self.backend.me()).is_some()
+            && self.health(true).0.healthy_until_ns <= now().0
     }
 
     /// The latest lease that the votes have granted. It excludes other partitions even before its view is on disk, and
@@ -238,7 +210,7 @@ impl State {
     }
 
     /// The nodes outside the view whose daemons may still be running, and may have received this node's promise.
-    fn former_members(&self) -> impl Iterator<Item = NodeId> {
+    pub(in crate::node) fn former_members(&self) -> impl Iterator<Item = NodeId> {
         let was_member = |node: &NodeId| self.times.get(node).is_some_and(|times| times.joined_s != 0);
         let unclean = self.absences.states().into_iter().filter(|(_, absence)| *absence < AbsenceState::Left);
         unclean.map(|(node, _)| node).filter(was_member)

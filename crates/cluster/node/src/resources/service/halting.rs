@@ -32,7 +32,7 @@ impl ResourceService {
                 self.state().queue_report();
                 self.changed.notify_all();
             }
-            if now.evictions != self.state().handled_evictions {
+            if now.is_evicted {
                 self.recover_from_eviction(now.evictions);
             }
             if now == before && now.is_cut_off {
@@ -54,7 +54,8 @@ impl ResourceService {
         self.dlm.abandon();
         self.halt("this node was evicted", &|_| true, Extent::Stop, self.not_taken_over());
         let mut state = self.state();
-        (state.is_evicted, state.handled_evictions) = (false, evictions);
+        state.is_evicted = false;
+        self.node.set_handled_evictions(evictions);
         state.queue_report();
         self.changed.notify_all();
     }

@@ -135,7 +135,7 @@ impl ResourceService {
         state.sessions += 1;
         let membership: MembershipStatus = self.node.membership();
         // The first report must already say so, or the coordinator would count on what is about to be stopped.
-        state.is_evicted |= membership.evictions != state.handled_evictions;
+        state.is_evicted |= membership.is_evicted;
         state.executor.set_coordinator(membership.is_coordinator, now());
         let cib = MemberMessage::StoredCib {
             cib: state.cib.text().to_owned(),
