@@ -1,20 +1,25 @@
 //! DRBD's `fence-peer` handler (drbd.conf(5)), for Lockstep's DRBD and the kernel's. It asks the cluster
 //! daemon, or Pacemaker, whether the peer can still write.
 
+mod peer;
+#[cfg(test)]
+mod tests;
+
+use std::net::Ipv4Addr;
 use std::path::Path;
 use std::process::{Command, ExitCode};
 use std::time::{Duration, Instant};
 
 use cluster_api::membership::{NodeStatus, Reply, Request, Status};
 use cluster_cib::Element;
-use cluster_manager_api::{self as manager, Level};
-use cluster_model::{Attributes, Configuration, Primitive, evaluate};
+use cluster_manager_api as manager;
 use control::Client;
 use drbd_api::status::ResourceStatus;
-use os::host::is_same_host;
+use drbd_conf::cluster_nodes::{HOST_ATTRIBUTE, HostIdentity, address_attribute};
 
 use crate::client::{CONNECT_TIMEOUT, CallError, call_daemon};
 use crate::drbd_lease;
+use peer::{Peer, Resources, Verdict};
 
 /// The exit status for "peer was fenced". With `fencing resource-and-stonith`, DRBD then resumes I/O.
 const FENCED: u8 = 7;
@@ -52,8 +57,10 @@ const PACEMAKERS_CIBADMIN: &str = "/usr/sbin/cibadmin";
 pub enum FencePeerError {
     #[error("DRBD_PEER is not set: this command is meant to be run as drbd.conf's fence-peer handler")]
     NoPeer,
-    #[error("the DRBD peer {0} is not a node in corosync.conf; run `lockstep lint`")]
-    UnknownPeer(String),
+    #[error(
+        "no cluster node is known to be the DRBD peer {peer}; if one is, run `crm_attribute --node NODE --name {attribute} --update {peer}`"
+    )]
+    UnknownPeer { peer: String, attribute: String },
     #[error("timed out: the peer is still a cluster member, or this node has no quorum; check `crm status`")]
     TimedOut,
     #[error(transparent)]
@@ -67,41 +74,40 @@ pub enum FencePeerError {
 /// # Errors
 /// If the peer is unknown, no cluster manager answers, or nothing is decided within the timeout.
 pub fn run() -> Result<ExitCode, FencePeerError> {
-    let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
-    let (name, address) = (variable("DRBD_PEER"), variable("DRBD_PEER_ADDRESS"));
-    if name.is_none() && address.is_none() {
-        return Err(FencePeerError::NoPeer);
-    }
-    let resource: Option<String> = variable("DRBD_RESOURCE");
+    let mut peer = Peer::new(host_from_environment().ok_or(FencePeerError::NoPeer)?);
     let (began, mut daemon) = (Instant::now(), None);
     let mut next_request: Instant = began;
     loop {
-        let drbd = resource.as_deref().and_then(|resource| drbd_lease::status(&mut daemon, resource));
+        let drbd = drbd_lease::status(&mut daemon, &peer.host().resource);
         if drbd.as_ref().is_some_and(is_connected) {
             return Ok(ExitCode::from(NO_VERDICT));
         }
-        let is_fenced = match (call_daemon(&Request::Status), &name) {
-            (Ok(Reply::Status(status)), _) => {
-                let (peer, is_out) = is_out(&status, name.as_deref(), address.as_deref())?;
-                let is_fenced = is_out
-                    || resource.as_deref().is_some_and(|resource| is_stopped_on_peer(&peer.name, resource));
-                let is_due = is_overdue(&status, peer, began.elapsed()) && Instant::now() >= next_request;
-                if !is_fenced && is_due && drbd.as_ref().is_some_and(waits_for_fencing) {
-                    next_request = Instant::now()
-                        + if request_fencing(&peer.name) {
-                            RETRY_AFTER_ACCEPTED
-                        } else {
-                            RETRY_AFTER_REFUSED
-                        };
+        let is_fenced = match call_daemon(&Request::Status) {
+            Ok(Reply::Status(status)) => match judge(&mut peer, &status) {
+                Some(Verdict::Unknown) => return Err(unknown(peer.host())),
+                Some(Verdict::CannotWrite) => true,
+                Some(Verdict::MayWrite(nodes)) => {
+                    // Of several candidates, all but one would be fenced for nothing.
+                    if let [node] = nodes[..]
+                        && is_overdue(&status, node, began.elapsed())
+                        && Instant::now() >= next_request
+                        && drbd.as_ref().is_some_and(waits_for_fencing)
+                    {
+                        let is_accepted = request_fencing(&node.name);
+                        next_request = Instant::now()
+                            + if is_accepted { RETRY_AFTER_ACCEPTED } else { RETRY_AFTER_REFUSED };
+                    }
+                    false
                 }
-                is_fenced
-            }
-            (Ok(_), _) => return Err(CallError::UnexpectedReply.into()),
-            (Err(_), Some(peer)) if Path::new(PACEMAKERS_CIBADMIN).exists() => {
+                None => false,
+            },
+            Ok(_) => return Err(CallError::UnexpectedReply.into()),
+            Err(_) if Path::new(PACEMAKERS_CIBADMIN).exists() => match query_pacemaker() {
+                Some(cib) => peer.is_down_in(&cib).ok_or_else(|| unknown(peer.host()))?,
                 // Pacemaker does not answer during a DC election.
-                query_pacemaker().is_some_and(|cib| is_clean_down(&cib, peer))
-            }
-            (Err(why), _) => return Err(why.into()),
+                None => false,
+            },
+            Err(why) => return Err(why.into()),
         };
         if is_fenced {
             return Ok(ExitCode::from(FENCED));
@@ -111,6 +117,37 @@ pub fn run() -> Result<ExitCode, FencePeerError> {
         }
         std::thread::sleep(POLL_INTERVAL);
     }
+}
+
+fn host_from_environment() -> Option<HostIdentity> {
+    let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
+    let names = variable("DRBD_PEERS").or_else(|| variable("DRBD_PEER")).unwrap_or_default();
+    let host = HostIdentity {
+        resource: variable("DRBD_RESOURCE").unwrap_or_default(),
+        names: names.split_whitespace().map(str::to_owned).collect(),
+        // A link-local address is followed by its interface.
+        address: variable("DRBD_PEER_ADDRESS").and_then(|text| text.split('%').next()?.parse().ok()),
+    };
+    (!host.names.is_empty() || host.address.is_some()).then_some(host)
+}
+
+fn unknown(host: &HostIdentity) -> FencePeerError {
+    // The name of a floating section is its address.
+    let is_named = |name: &&String| !name.contains(':') && name.parse::<Ipv4Addr>().is_err();
+    let (peer, attribute) = match (host.names.first().filter(is_named), host.address) {
+        (None, Some(address)) => (address.to_string(), address_attribute(&host.resource)),
+        _ => (host.names.first().cloned().unwrap_or_default(), HOST_ATTRIBUTE.to_owned()),
+    };
+    FencePeerError::UnknownPeer { peer, attribute }
+}
+
+/// What the cluster knows of the peer, or `None` while its CIB is needed and cannot be read.
+fn judge<'a>(peer: &mut Peer, status: &'a Status) -> Option<Verdict<'a>> {
+    if peer.is_out_with_all_others(status) {
+        return Some(Verdict::CannotWrite);
+    }
+    let manager::Reply::Status(manager) = call_manager(&manager::Request::Status)? else { return None };
+    Some(peer.judge(status, &Resources::new(&Element::parse(&manager.cib).ok()?, manager.reports)))
 }
 
 /// Whether every volume has completed its handshake.
@@ -144,125 +181,4 @@ fn call_manager(request: &manager::Request) -> Option<manager::Reply> {
 fn query_pacemaker() -> Option<Element> {
     let output = Command::new(PACEMAKERS_CIBADMIN).arg("--query").output().ok()?;
     Element::parse(&String::from_utf8_lossy(&output.stdout)).ok()
-}
-
-/// Whether Pacemaker's CIB shows `node` as cleanly stopped or fenced; a lost node is still `expected` as a
-/// member. Since 2.1.7, some of these attributes hold timestamps instead of words.
-fn is_clean_down(cib: &Element, node: &str) -> bool {
-    let states = cib.child("status").into_iter().flat_map(|status| status.all("node_state"));
-    let Some(state) = states.into_iter().find(|state| state.get("uname") == Some(node)) else { return false };
-    let is = |name: &str, wanted: &[&str]| state.get(name).is_some_and(|value| wanted.contains(&value));
-    // Without quorum, this node's picture of the others is unreliable.
-    cib.get("have-quorum") == Some("1")
-        && is("in_ccm", &["false", "0"])
-        && is("crmd", &["offline", "0"])
-        && is("join", &["down"])
-        && is("expected", &["down"])
-}
-
-/// Whether the peer is a member on which the DRBD resource is stopped. After a restart, it must reconnect
-/// before it can be promoted.
-fn is_stopped_on_peer(peer: &str, resource: &str) -> bool {
-    let Some(manager::Reply::Status(status)) = call_manager(&manager::Request::Status) else { return false };
-    let Ok(cib) = Element::parse(&status.cib) else { return false };
-    let configuration: Configuration = cluster_cib::read(&cib, &jiff::Zoned::now()).configuration;
-    let node: Attributes = configuration.node_attributes(peer, &Attributes::new(), false);
-    let is_it = |primitive: &&Primitive| {
-        evaluate(&primitive.parameters, &node).get("drbd_resource").is_some_and(|own| own == resource)
-    };
-    let is_stopped = |primitive: &Primitive| {
-        let there = status.reports.get(peer).and_then(|report| report.get(&primitive.id));
-        there.is_some_and(|instance| instance.at_most() == Level::Stopped && instance.running.is_none())
-    };
-    let mut primitives = configuration.primitives().filter(is_it).peekable();
-    primitives.peek().is_some() && primitives.all(is_stopped)
-}
-
-/// Finds the DRBD peer in the cluster status by name or address. Also returns whether the peer is no longer a
-/// member while this node is allowed to write, which proves that the peer cannot write.
-fn is_out<'a>(
-    status: &'a Status,
-    name: Option<&str>,
-    address: Option<&str>,
-) -> Result<(&'a NodeStatus, bool), FencePeerError> {
-    let is = |what: &str| Some(what) == name || Some(what) == address;
-    let others = || status.nodes.iter().filter(|node| node.id != status.node);
-    let exact = others().find(|node| is(&node.name) || node.links.iter().any(|(address, _)| is(address)));
-    let similar: Vec<&NodeStatus> =
-        others().filter(|node| name.is_some_and(|name| is_same_host(name, &node.name))).collect();
-    let peer = exact.or(similar.first().copied().filter(|_| similar.len() == 1));
-    let peer =
-        peer.ok_or_else(|| FencePeerError::UnknownPeer(name.or(address).unwrap_or_default().to_owned()))?;
-    Ok((peer, !peer.is_member && status.write_lease_ms.is_some() && !status.awaits_startup_fencing))
-}
-
-#[cfg(test)]
-mod tests {
-    use cluster_api::membership::{NodeStatus, NodeTimes, Status};
-
-    use cluster_cib::Element;
-
-    use super::{is_clean_down, is_out, is_overdue};
-
-    #[test]
-    fn a_lost_pacemaker_node_is_not_cleanly_down() {
-        let is_down = |text: &str| is_clean_down(&Element::parse(text).unwrap(), "drbd1");
-        let cib = |quorum: u8, rest: &str| {
-            let state = format!("<node_state id=\"2\" uname=\"drbd1\" {rest}/>");
-            format!("<cib have-quorum=\"{quorum}\"><status><node_state uname=\"w\"/>{state}</status></cib>")
-        };
-        let state = |rest: &str| cib(1, rest);
-        assert!(is_down(&state(r#"in_ccm="false" crmd="offline" join="down" expected="down""#)));
-        assert!(is_down(&state(r#"in_ccm="0" crmd="0" join="down" expected="down""#)));
-        assert!(!is_down(&cib(0, r#"in_ccm="false" crmd="offline" join="down" expected="down""#)));
-        assert!(!is_down(&state(r#"in_ccm="false" crmd="offline" join="down" expected="member""#)));
-        assert!(!is_down(&state(r#"in_ccm="true" crmd="online" join="member" expected="member""#)));
-    }
-
-    #[test]
-    fn the_peer_counts_as_fenced_only_under_a_write_lease() {
-        let node = |id: u32, is_member| NodeStatus {
-            id,
-            name: format!("drbd{id}"),
-            links: vec![(format!("10.0.0.{id}"), is_member)],
-            votes: 1,
-            is_member,
-            is_reachable: is_member,
-            times: NodeTimes::default(),
-        };
-        let status = |peer_is_member, write_lease_ms| Status {
-            cluster: "lab".to_owned(),
-            node: 0,
-            view: (0, 1),
-            nodes: vec![node(0, true), node(1, peer_is_member)],
-            witness_votes: Some(1),
-            has_witness: true,
-            expected_votes: 3,
-            quorum: 2,
-            write_lease_ms,
-            ..Status::default()
-        };
-        let is_out =
-            |status: &Status, name, address| is_out(status, name, address).ok().map(|(_, is_out)| is_out);
-        assert_eq!(is_out(&status(false, Some(1)), Some("drbd1"), None), Some(true));
-        assert_eq!(is_out(&status(false, Some(1)), None, Some("10.0.0.1")), Some(true));
-        assert_eq!(is_out(&status(false, None), Some("drbd1"), None), Some(false));
-        assert_eq!(is_out(&status(true, Some(1)), Some("drbd1"), None), Some(false));
-        assert_eq!(is_out(&status(false, Some(1)), Some("DRBD1.example.org"), Some("10.0.1.1")), Some(true));
-        for stranger in ["web", "drbd0.example.org"] {
-            assert!(is_out(&status(false, Some(1)), Some(stranger), None).is_none());
-        }
-
-        let is_overdue = |status: &Status, waited_s| {
-            is_overdue(
-                status,
-                &status.nodes[1 - status.node as usize],
-                std::time::Duration::from_secs(waited_s),
-            )
-        };
-        let (lower, higher) = (status(true, Some(1)), Status { node: 1, ..status(true, Some(1)) });
-        assert_eq!([29, 30].map(|waited_s| is_overdue(&lower, waited_s)), [false, true]);
-        assert_eq!([44, 45].map(|waited_s| is_overdue(&higher, waited_s)), [false, true]);
-        assert!(!is_overdue(&status(true, None), 60) && !is_overdue(&status(false, Some(1)), 60));
-    }
 }

@@ -7,6 +7,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod cluster_nodes;
 pub mod consistency;
 pub mod dump;
 pub mod dump_xml;

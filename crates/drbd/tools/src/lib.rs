@@ -6,6 +6,7 @@
 //! on detached disks. Their output and exit statuses match drbd-utils for DRBD 8.4, because scripts parse
 //! them.
 
+mod cluster_identity;
 mod command_line;
 mod drbdadm;
 mod drbdmeta;

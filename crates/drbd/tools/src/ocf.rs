@@ -7,6 +7,7 @@ use drbd_api::admin::Command;
 use drbd_api::status::{DeviceStatus, ResourceStatus};
 use drbd_format::names::{ConnectionState, DiskState, Role};
 
+use crate::cluster_identity::{ClusterTools, LocalNode, host_name};
 use crate::session::Session;
 
 const SUCCESS: u8 = 0;
@@ -15,6 +16,9 @@ const ARGS: u8 = 2;
 const UNIMPLEMENTED: u8 = 3;
 const NOT_RUNNING: u8 = 7;
 const RUNNING_PROMOTED: u8 = 8;
+
+/// The variable in which the cluster manager passes its name for this node.
+const ON_NODE: &str = "OCF_RESKEY_CRM_meta_on_node";
 
 /// How long `start` waits for the peer, because a disconnected node gets a lower promotion score.
 const PEER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -44,6 +48,9 @@ pub fn ocf(action: &str) -> ExitCode {
         );
         return ExitCode::from(ARGS);
     };
+    if matches!(action, "start" | "monitor") {
+        record_identity(&resource, action == "start");
+    }
     let status = match action {
         "start" => start(&resource),
         "stop" => stop(&resource),
@@ -136,10 +143,8 @@ fn start(resource: &str) -> u8 {
     let waits = |status: &ResourceStatus| {
         status.connection < ConnectionState::Connected && status.connection != ConnectionState::StandAlone
     };
-    while !is_alone(resource)
-        && began.elapsed() < PEER_TIMEOUT
-        && status(resource).as_ref().is_some_and(waits)
-    {
+    let is_alone = is_alone(resource);
+    while !is_alone && began.elapsed() < PEER_TIMEOUT && status(resource).as_ref().is_some_and(waits) {
         std::thread::sleep(INTERVAL);
     }
     success_if(monitor(resource), |status| status != NOT_RUNNING)
@@ -161,15 +166,32 @@ fn stop(resource: &str) -> u8 {
 
 /// The cluster's name for this node.
 fn own_name() -> String {
-    std::env::var("OCF_RESKEY_CRM_meta_on_node")
-        .unwrap_or_else(|_| rustix::system::uname().nodename().to_string_lossy().into_owned())
+    std::env::var(ON_NODE).unwrap_or_else(|_| host_name())
 }
 
-/// The names of the resource's hosts in drbd.conf.
-fn hosts(resource: &str) -> Vec<String> {
+fn local_node(resource: &str) -> LocalNode {
     let config = drbd_conf::load_default(None).ok();
-    let hosts = config.as_ref().and_then(|config| Some(&config.resource(resource)?.hosts));
-    hosts.into_iter().flatten().flat_map(|host| &host.names).map(|name| name.text.clone()).collect()
+    LocalNode::new(own_name(), host_name(), config.as_ref().and_then(|config| config.resource(resource)))
+}
+
+/// Lets the peer's fence-peer handler find this node, also after it has failed. A start corrects the record of a host
+/// that has been renamed, even if its new name needs none.
+fn record_identity(resource: &str, is_start: bool) {
+    if std::env::var_os(ON_NODE).is_none() {
+        return;
+    }
+    let node = local_node(resource);
+    if (is_start || node.needs_record()) && !node.record(&ClusterTools::default()) && node.needs_record() {
+        eprintln!(
+            "lockstep ocf drbd: cannot record in the CIB which DRBD host this node is, so {resource} cannot fail over \
+             from here; the next monitor tries again"
+        );
+    }
+}
+
+/// Whether the resource's peer may be among the space-separated node names in `listed`.
+fn may_have_peer_in(resource: &str, listed: &str) -> bool {
+    local_node(resource).may_have_peer_in(listed, || ClusterTools::default().nodes())
 }
 
 /// Whether the cluster manager reports that none of the resource's peers is active. That is reliable, because
@@ -180,19 +202,12 @@ fn is_alone(resource: &str) -> bool {
     let from_pacemaker =
         || Some(meta("notify_active_uname")? + " " + &meta("notify_start_uname").unwrap_or_default());
     let Some(present) = meta("members").or_else(from_pacemaker) else { return false };
-    has_no_peer(&present, &own_name(), &hosts(resource))
-}
-
-/// Whether none of the cluster's nodes in `present` can be a peer of its node `own`.
-fn has_no_peer(present: &str, own: &str, hosts: &[String]) -> bool {
-    let is_host = |node: &str| hosts.iter().any(|host| os::host::is_same_host(host, node));
-    // With `floating` sections, or if the cluster has names of its own, any other node may be the peer.
-    present.split_whitespace().all(|node| node == own || is_host(own) && !is_host(node))
+    !may_have_peer_in(resource, &present)
 }
 
 fn promote(resource: &str) -> u8 {
     let connected = |status: ResourceStatus| status.connection >= ConnectionState::Connected;
-    let has_stale_connection = is_alone(resource) && status(resource).is_some_and(connected);
+    let has_stale_connection = status(resource).is_some_and(connected) && is_alone(resource);
     // Otherwise DRBD would wait for its ping timeout to notice that the peer is gone.
     if has_stale_connection {
         let _ = run_drbdadm(&["disconnect", "--force", resource]);
@@ -210,14 +225,13 @@ fn notify(resource: &str) -> u8 {
     let is_about = |operation: &str, node: &str| {
         notify_variable(&format!("{operation}_uname")).split_whitespace().any(|other| other == node)
     };
-    let is_about_peer = |operation: &str| {
-        !has_no_peer(&notify_variable(&format!("{operation}_uname")), &own_name(), &hosts(resource))
-    };
+    let is_about_peer =
+        |operation: &str| may_have_peer_in(resource, &notify_variable(&format!("{operation}_uname")));
     let what = (notify_variable("type"), notify_variable("operation"));
     // Two primaries that connected have gone StandAlone. The restarted peer is now Secondary, so reconnect.
     let is_standalone =
         || status(resource).is_some_and(|status| status.connection == ConnectionState::StandAlone);
-    if what == ("post".into(), "start".into()) && is_about_peer("start") && is_standalone() {
+    if what == ("post".into(), "start".into()) && is_standalone() && is_about_peer("start") {
         let _ = run_drbdadm(&["connect", resource]);
     }
     // A Primary whose peer has stopped would wait for its ping timeout.
@@ -226,7 +240,7 @@ fn notify(resource: &str) -> u8 {
             status.role == Role::Primary && status.connection >= ConnectionState::Connected
         })
     };
-    if what == ("post".into(), "stop".into()) && is_about_peer("stop") && is_waiting() {
+    if what == ("post".into(), "stop".into()) && is_waiting() && is_about_peer("stop") {
         let _ = run_drbdadm(&["disconnect", "--force", resource]);
         let _ = run_drbdadm(&["connect", resource]);
     }
@@ -252,19 +266,4 @@ fn demote(resource: &str) -> u8 {
     run_drbdadm(&["secondary", resource])
         .err()
         .unwrap_or_else(|| success_if(monitor(resource), |status| status == SUCCESS))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::has_no_peer;
-
-    #[test]
-    fn a_node_with_another_name_in_the_cluster_may_be_the_peer() {
-        let hosts = ["a", "b"].map(str::to_owned);
-        assert!(has_no_peer("a witness", "a", &hosts) && !has_no_peer("a b", "a", &hosts));
-        assert!(
-            has_no_peer("a-ring0", "a-ring0", &hosts) && !has_no_peer("a-ring0 b-ring0", "a-ring0", &hosts)
-        );
-        assert!(!has_no_peer("a b", "a", &[]) && !has_no_peer("a b.example.org", "a", &hosts));
-    }
 }

@@ -2,7 +2,7 @@
 <!DOCTYPE resource-agent SYSTEM "ra-api-1.dtd">
 <resource-agent name="drbd" version="0.1">
 <version>1.1</version>
-<longdesc lang="en">Manages a DRBD resource: a block device replicated between two nodes. One node is promoted to Primary, or both if the resource allows two primaries.</longdesc>
+<longdesc lang="en">Manages a DRBD resource: a block device replicated between two nodes. One node is promoted to Primary, or both if the resource allows two primaries. If a node's name in the cluster is not its host name, the agent records the host name in the node attribute drbd-host, for the peer's fence-peer handler.</longdesc>
 <shortdesc lang="en">A mirrored block device</shortdesc>
 <parameters>
 <parameter name="drbd_resource" unique="1" required="1">

@@ -14,6 +14,7 @@ use super::plan::Plan;
 use super::step::VolumeRef;
 use super::{EXIT_USAGE, Selected};
 use control::run_directory;
+use drbd_conf::cluster_nodes::HostIdentity;
 use drbd_conf::model::{Config, Host};
 
 /// How long a handler may run if `cmd-timeout-long` is not set.
@@ -60,7 +61,8 @@ fn run_one(cli: &Cli, config: &Config, plan: &Plan<'_>, selected: Selected<'_>, 
     if cli.dry_run {
         return 0;
     }
-    super::cluster_scripts::prepare(&mut command, &setting.value);
+    let peer = peer(plan, selected).map(|host| HostIdentity::of(&resource.name.text, host));
+    super::cluster_scripts::prepare(&mut command, &setting.value, peer.as_ref());
     let timeout = config.global.command_timeouts_s[2].unwrap_or(TIMEOUT_DEFAULT_S);
     match run_with_timeout(&mut command, Duration::from_secs(u64::from(timeout))) {
         Ok(Some(status)) => status,
