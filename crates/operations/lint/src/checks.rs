@@ -3,6 +3,7 @@
 pub mod daemon;
 pub mod dlm_controld;
 pub mod drbd;
+mod drbd_nodes;
 mod fencing;
 mod firewall;
 pub mod gfs2_limits;

@@ -100,12 +100,15 @@ codes! {
         "One node has a private address, and the other a public one whose network differs from it in one octet."
         "correct the address";
     DrbdHostNotInCluster "drbd-host-not-in-cluster" Warning "A DRBD host is not a cluster node"
-        "crm-fence-peer.sh looks nodes up by DRBD's names for them. Without that handler this is a note."
-        "use the names that `uname -n` prints, in both places";
+        "No node has this host's name, in corosync.conf or in its attribute `drbd-host`. crm-fence-peer.sh with \
+         `--fencing-attribute` may then wait for its whole timeout. This is a note if no handler needs the name, or if \
+         ocf:lockstep:drbd is going to set the attribute."
+        "use the names that `uname -n` prints in both places, or set the node's attribute `drbd-host`";
     DrbdPeerUnknownToCluster "drbd-peer-unknown-to-cluster" Error "DRBD could not fail over from this host"
-        "`lockstep cluster fence-peer` finds a host among the cluster's nodes by its name, whose domain may differ, or by its \
-         DRBD address. Without either, its peer is never promoted."
-        "give the node this name in corosync.conf, or add DRBD's address to it as a link";
+        "The fence-peer handler finds a host among the cluster's nodes by their attribute `drbd-host`, or else by their \
+         names. Case and domain may differ. `lockstep cluster fence-peer` also finds it by its DRBD address, if that is a \
+         cluster link or the attribute `drbd-address-RESOURCE`. The cluster cannot vouch for any other host."
+        "run `crm_attribute --node NODE --name drbd-host --update HOST`; ocf:lockstep:drbd does that when it runs there";
     DrbdFlushesDisabled "drbd-flushes-disabled" Note "DRBD does not flush the disk's cache"
         "This is safe only with a cache that survives a power cut."
         "remove the option unless the cache has a battery or capacitors";

@@ -1,12 +1,11 @@
 //! DRBD resources: options that contradict each other, this host's section, and timing.
 
 use drbd_conf::effective;
-use os::host::is_same_host;
 
 use super::hosts::corrected;
 use crate::model::System;
-use crate::model::drbd::{Host, Resource};
-use crate::model::network::{ipv4, is_address};
+use crate::model::drbd::Resource;
+use crate::model::network::ipv4;
 use crate::text::{duration, list, size};
 use crate::{Code, Report};
 
@@ -18,7 +17,8 @@ pub fn check(system: &System, report: &mut Report) {
     for resource in system.drbd.iter().filter(|resource| resource.is_complete) {
         protocol(resource, report);
         flushes(resource, report);
-        peers(resource, system, report);
+        addresses(resource, report);
+        super::drbd_nodes::check(resource, system, report);
         authentication(resource, report);
         timeouts(resource, report);
         sync_time(resource, system, report);
@@ -58,39 +58,13 @@ fn flushes(resource: &Resource, report: &mut Report) {
     }
 }
 
-fn peers(resource: &Resource, system: &System, report: &mut Report) {
+fn addresses(resource: &Resource, report: &mut Report) {
     let addresses = resource.hosts.iter().filter_map(|host| host.address.as_ref());
     let addresses: Vec<_> = addresses.filter_map(|(address, at)| Some((ipv4(address.ip())?, at))).collect();
     for &(address, at) in &addresses {
         if let Some(meant) = addresses.iter().find_map(|&(peer, _)| corrected(address, peer)) {
             let reason = format!("{address} is a public address, one octet away from the peer's network");
             report.add(Code::DrbdAddressMistyped, at, reason).mend(format!("change it to {meant}"));
-        }
-    }
-    let nodes = system.node_names();
-    if system.cluster().is_none() && system.cib.is_none() || nodes.iter().any(|node| is_address(node)) {
-        return;
-    }
-    let needs_same_names = resource.hosts.len() == 2
-        && resource.hosts.iter().all(|host| host.is_fixed)
-        && resource
-            .fencing()
-            .and(resource.get("fence-peer"))
-            .is_some_and(|handler| handler.text.contains("crm-fence-peer"));
-    let has_own_handler = resource.get("fence-peer").is_some_and(|handler| handler.text.contains("lockstep"));
-    let is_on_cluster_link = |host: &Host| {
-        let mut links =
-            system.cluster().into_iter().flat_map(|it| &it.nodes).flat_map(|node| &node.addresses);
-        host.address.as_ref().is_some_and(|(own, _)| links.any(|link| link.text.parse() == Ok(own.ip())))
-    };
-    for host in resource.hosts.iter().filter(|host| host.is_fixed) {
-        if !nodes.iter().any(|node| is_same_host(node, &host.name)) {
-            let reason = format!("{} is not among the cluster's nodes: {}", host.name, list(&nodes));
-            if has_own_handler && !is_on_cluster_link(host) {
-                report.add(Code::DrbdPeerUnknownToCluster, &host.at, reason);
-            } else {
-                report.add(Code::DrbdHostNotInCluster, &host.at, reason).note_if(!needs_same_names);
-            }
         }
     }
 }

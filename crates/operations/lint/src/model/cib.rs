@@ -11,10 +11,12 @@ use super::{Value, is_within_limit};
 use crate::input::{Document, Location, Root};
 use crate::{Code, Report};
 
+const LIVE_PATH: &str = "/var/lib/pacemaker/cib/cib.xml";
+
 /// The paths of Pacemaker's configuration. The first that exists is read.
 const PATHS: &[&str] = &[
     "/etc/crm.conf",
-    "/var/lib/pacemaker/cib/cib.xml",
+    LIVE_PATH,
     "/var/lib/heartbeat/crm/cib.xml",
     "/etc/cib.xml",
     "/etc/pacemaker/cib.xml",
@@ -32,11 +34,14 @@ type Pairs = BTreeMap<String, Value>;
 pub struct Cib {
     /// The cluster's nodes, without remote nodes.
     pub nodes: Vec<Value>,
+    node_attributes: BTreeMap<String, Pairs>,
     pub primitives: Vec<Primitive>,
     templates: BTreeMap<String, Primitive>,
     pub containers: Vec<Container>,
     pub constraints: Vec<Constraint>,
     properties: Pairs,
+    /// Whether this is the file in which the cluster keeps its CIB, and not one that has yet to be loaded.
+    pub is_live: bool,
     /// Whether a statement was not understood. If so, the absence of an element proves nothing.
     pub is_partial: bool,
     /// The configuration as the cluster daemon would read it; `None` if a statement could not be applied.
@@ -86,6 +91,12 @@ impl Primitive {
 impl Cib {
     pub fn property(&self, name: &str) -> Option<&Value> {
         self.properties.get(name)
+    }
+
+    /// The permanent attributes of a node.
+    pub fn attributes_of(&self, node: &str) -> BTreeMap<String, String> {
+        let pairs = self.node_attributes.get(node).into_iter().flatten();
+        pairs.map(|(name, value)| (name.clone(), value.text.clone())).collect()
     }
 
     pub fn of_agent(&self, agent: &str) -> impl Iterator<Item = &Primitive> {
@@ -170,6 +181,7 @@ impl Cib {
         let sets = |name| element.all(name).flat_map(|set| pairs(set, document)).collect();
         match element.name.as_str() {
             "node" if attribute("type") != "remote" && !attribute("uname").contains(':') => {
+                self.node_attributes.insert(attribute("uname"), sets("instance_attributes"));
                 self.nodes.push(Value { text: attribute("uname"), at });
             }
             "cluster_property_set" => self.properties.extend(pairs(element, document)),
@@ -220,9 +232,10 @@ fn pairs(set: &Element, document: &Document) -> impl Iterator<Item = (String, Va
 }
 
 pub fn read(root: &Root, report: &mut Report) -> Option<Cib> {
-    let document = PATHS.iter().find_map(|path| root.document(path))?;
+    let (path, document) = PATHS.iter().find_map(|path| Some((*path, root.document(path)?)))?;
     let is_xml = document.text.trim_start().starts_with('<');
-    if is_xml { read_xml(&document, report) } else { read_text(&document, report) }
+    let cib = if is_xml { read_xml(&document, report) } else { read_text(&document, report) }?;
+    Some(Cib { is_live: path == LIVE_PATH, ..cib })
 }
 
 fn read_xml(document: &Document, report: &mut Report) -> Option<Cib> {

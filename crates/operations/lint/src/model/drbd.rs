@@ -36,6 +36,7 @@ pub struct Host {
     /// Whether this host section of a DRBD resource names exactly one host. The address of a floating or
     /// stacked section can move between hosts.
     pub is_fixed: bool,
+    pub is_floating: bool,
     pub address: Option<(SocketAddr, Location)>,
     /// Device and backing disk of each volume.
     pub volumes: Vec<(String, String)>,
@@ -237,6 +238,7 @@ impl Reader<'_> {
             name: host.names_text(),
             at: self.at(host.span),
             is_fixed: host.selector == HostSelector::Named && host.names.len() == 1,
+            is_floating: host.selector == HostSelector::Floating,
             address: host.address.as_ref().map(|a| (SocketAddr::new(a.ip, a.port), self.at(a.span))),
             volumes: host.volumes.iter().map(|volume| (text(&volume.device), text(&volume.disk))).collect(),
         }

@@ -5,6 +5,7 @@ mod fencing;
 mod inputs;
 mod mistakes;
 mod mount_options;
+mod node_names;
 mod predictions;
 mod right;
 mod scratch;

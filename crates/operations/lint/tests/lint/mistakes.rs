@@ -36,7 +36,7 @@ cases! {
         "global_common.conf": "and-stonith" => "only", Error DrbdDualPrimaryNoFencing "allow-two";
         "global_common.conf": "handlers" => "#", Warning DrbdFenceHandlerMissing "fencing";
         "drbd.conf": "*.res" => "*.resource", Warning DrbdFileNotIncluded "resource r0";
-        "r0.res": "on bob" => "on rob", Warning DrbdHostNotInCluster "on rob";
+        "r0.res": "on bob" => "on rob", Error DrbdPeerUnknownToCluster "on rob";
         "r0.res": "10.0.1.2" => "100.0.1.2", Warning DrbdAddressMistyped "on bob";
         "r0.res": "net {" => "disk { no-disk-flushes; } net {", Note DrbdFlushesDisabled "flushes";
         "hostname": "alice" => "alicia", Warning DrbdHostNotListed "on alice";
@@ -172,6 +172,7 @@ fn the_fence_peer_handler_must_be_able_to_find_each_host() {
 fn every_code_has_a_test() {
     let tests = [
         include_str!("mistakes.rs"),
+        include_str!("node_names.rs"),
         include_str!("tutorial.rs"),
         include_str!("predictions.rs"),
         include_str!("inputs.rs"),
