@@ -3,6 +3,7 @@
 mod cluster;
 mod cluster_agents;
 mod cluster_fencing;
+mod cluster_names;
 mod cluster_resources;
 mod daemon;
 mod device;
