@@ -66,6 +66,7 @@ const VARIABLES: &[(&str, &str)] = &[
     ("LOCKSTEP_LOG", "The daemons' log level: error, warn, info (the default), debug or trace."),
     ("LOCKSTEP_LOG_FORMAT", "The format of log files: text (the default) or json."),
     ("LOCKSTEP_LOG_TARGET", "Where daemons log: auto (the default), journal or file."),
+    ("LOCKSTEP_NODE_NAME", "Internal: the cluster node name that crm-fence-peer.sh gets as its host name."),
     ("LOCKSTEP_PROGRAM", "Internal: the program through which a DRBD handler reads /proc/drbd."),
     ("LOCKSTEP_PROTOCOL_MAX", "The highest DRBD protocol version to offer, from 86 to 101 (the default)."),
     ("LOCKSTEP_RUN", "The directory of sockets and runtime state (default /run/lockstep)."),
