@@ -19,6 +19,7 @@ use cluster_model::{Attributes, Configuration, Node, NodeStatus, Primitive, Stat
 use cluster_scheduler::{Action, ActionKind, AgentAction, FenceAction, Transition, schedule};
 use units::Instant;
 
+use crate::action_type::ActionType;
 use crate::task::Task;
 use crate::{Time, primitive_id};
 use gate::{Components, Gate};
@@ -252,8 +253,7 @@ impl Controller {
             let before: usize = orders.len();
             self.issue(&mut transition, &self.frozen.clone(), orders);
             self.has_acted |= orders.len() > before;
-            let is_stop =
-                |order: &Order| matches!(order, Order::Task { task, .. } if task.action() == Some("stop"));
+            let is_stop = |order: &Order| matches!(order, Order::Task { task, .. } if task.action_type() == Some(ActionType::Stop));
             self.has_stopped |= orders[before..].iter().any(is_stop);
             self.current = Some(transition);
         }
@@ -272,7 +272,7 @@ impl Controller {
                 member.forgotten().into_iter().filter(|id| self.configuration.primitive(id).is_some())
             {
                 let task: Task =
-                    Task::Run { resource, action: "monitor".to_owned(), meta: Attributes::new() };
+                    Task::Run { resource, action: ActionType::MONITOR.to_owned(), meta: Attributes::new() };
                 let issued: Issued =
                     Issued { task: task.clone(), expected_code: exit_code::SUCCESS, action: None };
                 orders.push(Order::Task { node: node.clone(), number: member.issue(issued), task });
@@ -284,7 +284,7 @@ impl Controller {
     /// setting relies on the write lease, which a member still has.
     fn active_on_condemned(&self, actions: &[Action]) -> BTreeSet<(String, Level)> {
         let condemned = actions.iter().filter_map(|action| match &action.kind {
-            ActionKind::Fence(fence) if fence.action != "on" => self.latest(&fence.node),
+            ActionKind::Fence(fence) if !fence.is_unfencing() => self.latest(&fence.node),
             _ => None,
         });
         let mut active: BTreeSet<(String, Level)> = BTreeSet::new();
@@ -357,7 +357,7 @@ impl Controller {
         while std::mem::take(&mut is_progressing) {
             let mut ready: Vec<usize> = transition.ready();
             ready.sort_by_key(
-                |index| !matches!(transition.kind(*index), ActionKind::Agent(own) if own.action == "monitor"),
+                |index| !matches!(transition.kind(*index), ActionKind::Agent(own) if ActionType::of(&own.action) == ActionType::Monitor),
             );
             for index in ready {
                 let Some((node, task, expected_code)) = as_task(transition.kind(index)) else {
@@ -402,7 +402,8 @@ impl Controller {
 
     /// After a failed demotion and a failed stop, the history no longer tells the scheduler that an instance is promoted.
     fn exceeds_promoted_max(&self, node: &str, task: &Task) -> bool {
-        let Some(resource) = task.resource().filter(|_| task.action() == Some("promote")) else {
+        let Some(resource) = task.resource().filter(|_| task.action_type() == Some(ActionType::Promote))
+        else {
             return false;
         };
         let max: Option<usize> = self
@@ -435,10 +436,12 @@ impl Controller {
 
     /// The primitives whose start or promotion is held, or follows one that is.
     pub fn blocked_by_holds(&self) -> BTreeSet<String> {
-        let is_held = |action: &AgentAction| gate::is_held(&self.waiting, &action.resource, &action.action);
+        let is_held = |action: &AgentAction| {
+            gate::is_held(&self.waiting, &action.resource, ActionType::of(&action.action))
+        };
         let blocked =
             self.current.iter().filter(|_| !self.waiting.is_empty()).flat_map(|own| own.downstream(is_held));
-        let raising = blocked.filter(|action| gate::entered_level(&action.action).is_some());
+        let raising = blocked.filter(|action| ActionType::of(&action.action).entered_level().is_some());
         raising.map(|action| primitive_id(&action.resource).to_owned()).collect()
     }
 
@@ -466,8 +469,8 @@ fn as_task(kind: &ActionKind) -> Option<(String, Task, i32)> {
         ActionKind::DeleteHistory { resource, node } => {
             (node, Task::DeleteHistory { resource: resource.clone() })
         }
-        ActionKind::Fence(FenceAction { node, action: "on", attributes, .. }) => {
-            (node, Task::Unfence { attributes: attributes.clone() })
+        ActionKind::Fence(fence) if fence.is_unfencing() => {
+            (&fence.node, Task::Unfence { attributes: fence.attributes.clone() })
         }
         _ => return None,
     };

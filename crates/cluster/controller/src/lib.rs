@@ -10,6 +10,7 @@
 
 #![forbid(unsafe_code)]
 
+mod action_type;
 mod controller;
 mod executor;
 mod halt;

@@ -3,6 +3,8 @@
 use cluster_model::Attributes;
 use serde::{Deserialize, Serialize};
 
+use crate::action_type::ActionType;
+
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub enum Task {
     /// Calls an agent once.
@@ -53,5 +55,9 @@ impl Task {
             Self::Run { action, .. } => Some(action),
             _ => None,
         }
+    }
+
+    pub(crate) fn action_type(&self) -> Option<ActionType> {
+        self.action().map(ActionType::of)
     }
 }

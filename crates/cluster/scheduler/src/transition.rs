@@ -89,6 +89,12 @@ pub struct FenceAction {
     pub attributes: Attributes,
 }
 
+impl FenceAction {
+    pub fn is_unfencing(&self) -> bool {
+        self.action == "on"
+    }
+}
+
 /// What happens to a node or a primitive instance.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Change {

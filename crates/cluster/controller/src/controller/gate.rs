@@ -5,6 +5,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use cluster_manager_api::Level;
 use cluster_model::ClusterOptions;
 
+use crate::action_type::ActionType;
 use crate::primitive_id;
 use crate::task::Task;
 
@@ -59,7 +60,7 @@ impl<'a> Gate<'a> {
     pub fn count(&mut self, node: &str, task: &Task) {
         let Task::Run { resource, action, .. } = task else { return };
         self.in_progress += 1;
-        if action == "monitor" {
+        if ActionType::of(action) == ActionType::Monitor {
             *self.probes.entry(node.to_owned()).or_default() += 1;
             self.probing.insert(self.components.of(resource));
         }
@@ -71,12 +72,14 @@ impl<'a> Gate<'a> {
         let Task::Run { resource, action, meta } = task else { return true };
         // Agents prepare for an action when they are told of it, so that must wait too.
         let is_advance_notice: bool = meta.get("notify_type").is_some_and(|phase| phase == "pre");
-        let subject: &String = meta.get("notify_operation").filter(|_| is_advance_notice).unwrap_or(action);
+        let action = ActionType::of(action);
+        let announced = meta.get("notify_operation").filter(|_| is_advance_notice);
+        let subject = announced.map_or(action, |name| ActionType::of(name));
         let component: usize = self.components.of(resource);
         let count =
             |counts: &HashMap<String, usize>, node: &str| counts.get(node).copied().unwrap_or_default();
         let is_within = |count: usize, limit: Option<usize>| limit.is_none_or(|limit| count < limit.max(1));
-        let is_free: bool = if action == "monitor" {
+        let is_free: bool = if action == ActionType::Monitor {
             self.probing.insert(component);
             count(&self.probes, node) < PROBES_PER_NODE_MAX
         } else {
@@ -91,22 +94,13 @@ impl<'a> Gate<'a> {
     }
 }
 
-/// The level that an action raises a resource to.
-pub(super) fn entered_level(action: &str) -> Option<Level> {
-    match action {
-        "start" | "migrate_to" => Some(Level::Started),
-        "promote" => Some(Level::Promoted),
-        _ => None,
-    }
-}
-
-pub(super) fn is_held(held: &BTreeSet<(String, Level)>, resource: &str, action: &str) -> bool {
-    entered_level(action).is_some_and(|level| held.contains(&(primitive_id(resource).to_owned(), level)))
+pub(super) fn is_held(held: &BTreeSet<(String, Level)>, resource: &str, action: ActionType) -> bool {
+    action.entered_level().is_some_and(|level| held.contains(&(primitive_id(resource).to_owned(), level)))
 }
 
 fn migration_ends(task: &Task) -> impl Iterator<Item = &String> {
-    let meta = match task {
-        Task::Run { action, meta, .. } if action.starts_with("migrate_") => Some(meta),
+    let meta = match (task, task.action_type()) {
+        (Task::Run { meta, .. }, Some(ActionType::MigrateTo | ActionType::MigrateFrom)) => Some(meta),
         _ => None,
     };
     meta.into_iter().flat_map(|meta| ["migrate_source", "migrate_target"].map(|end| meta.get(end))).flatten()

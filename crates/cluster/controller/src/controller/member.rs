@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cluster_manager_api::{Condition, Instance, Level, NodeAttributes, Report, Verb, member_status};
+use cluster_manager_api::{Condition, Instance, Level, NodeAttributes, Report, member_status};
 use cluster_model::{Configuration, Node, NodeStatus, exit_code};
 
+use crate::action_type::ActionType;
 use crate::task::Task;
 
 /// A member's state, with the tasks that it reflects.
@@ -73,8 +74,7 @@ impl Member {
 
     /// Whether its reports will show the end of a task.
     pub fn confirms(&self, task: &Task) -> bool {
-        let is_verb = |action: &str| Verb::standing_for(action).name() == action;
-        !self.is_of_first_release() || task.action().is_some_and(is_verb)
+        !self.is_of_first_release() || task.action_type().is_some_and(ActionType::is_verb)
     }
 
     /// Release 0.1.0 counts a cleanup like a task.
@@ -124,10 +124,9 @@ impl Member {
         let mut report: Report = self.latest.as_ref()?.report.clone();
         for Issued { task, .. } in self.issued() {
             if let Some((id, action)) =
-                task.resource().zip(task.action().filter(|action| *action != "notify"))
+                task.resource().zip(task.action_type().filter(|action| action.affects_state()))
             {
-                report.entry(id.to_owned()).or_insert_with(Instance::unknown).running =
-                    Some(Verb::standing_for(action));
+                report.entry(id.to_owned()).or_insert_with(Instance::unknown).running = Some(action.verb());
             }
         }
         Some(report)
@@ -150,7 +149,7 @@ impl Member {
         };
         let ended: Vec<Issued> = self.issued.extract_if(.., has_ended).map(|(_, issued)| issued).collect();
         if new.attributes.is_none() {
-            let probed = ended.iter().filter(|issued| issued.task.action() == Some("monitor"));
+            let probed = ended.iter().filter(|issued| issued.task.action_type() == Some(ActionType::Monitor));
             self.unknown_to_it.extend(probed.filter_map(|issued| issued.task.resource()).map(str::to_owned));
             self.unknown_to_it.retain(|id| !new.report.contains_key(id));
             let absent: Instance = Instance { condition: Condition::Absent, ..Instance::default() };
@@ -178,7 +177,7 @@ fn compare(old: &MemberReport, new: &MemberReport, ended: &[Issued]) -> News {
         let [before, after] = both(id);
         if has_succeeded(issued, before, after) {
             news.succeeded.extend(issued.action);
-            foreseen.extend(issued.task.action().filter(|action| *action != "notify").map(|_| id));
+            foreseen.extend(issued.task.action_type().filter(|action| action.affects_state()).map(|_| id));
         } else {
             news.is_surprising = true;
             news.is_futile |= state(before) == state(after) && before.failure == after.failure;
@@ -201,16 +200,16 @@ fn compare(old: &MemberReport, new: &MemberReport, ended: &[Issued]) -> News {
 }
 
 fn has_succeeded(issued: &Issued, before: &Instance, after: &Instance) -> bool {
-    let level: Level = match (issued.task.action(), issued.expected_code) {
+    let level: Level = match (issued.task.action_type(), issued.expected_code) {
         // Its effect is an attribute, which ends the transition in any case.
         (None, _) => return !matches!(issued.task, Task::Unfence { .. }),
-        (Some("notify"), _) => return true,
-        (Some("monitor"), exit_code::NOT_RUNNING) => Level::Stopped,
-        (Some("monitor"), exit_code::RUNNING_PROMOTED) => Level::Promoted,
-        (Some("monitor" | "migrate_to"), _) => Level::Started,
+        (Some(ActionType::Notify), _) => return true,
+        (Some(ActionType::Monitor), exit_code::NOT_RUNNING) => Level::Stopped,
+        (Some(ActionType::Monitor), exit_code::RUNNING_PROMOTED) => Level::Promoted,
+        (Some(ActionType::Monitor | ActionType::MigrateTo), _) => Level::Started,
         // A failed instance is demoted before its stop, whatever its level.
-        (Some("demote"), _) if before.level == Level::Stopped => Level::Stopped,
-        (Some(action), _) => Verb::standing_for(action).leads_to().unwrap_or(before.level),
+        (Some(ActionType::Demote), _) if before.level == Level::Stopped => Level::Stopped,
+        (Some(action), _) => action.verb().leads_to().unwrap_or(before.level),
     };
     (after.level, after.condition, &after.failure) == (level, Condition::Good, &before.failure)
 }

@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
-use cluster_manager_api::{Condition, History, Instance, Level, OpResult, Verb, fingerprint};
+use cluster_manager_api::{Condition, History, Instance, Level, OpResult, fingerprint};
 use cluster_model::exit_code::{
     ARGS, CONFIGURED, DEGRADED, DEGRADED_PROMOTED, FAILED_PROMOTED, INSTALLED, NOT_RUNNING, PERM,
     RUNNING_PROMOTED, SUCCESS,
 };
 use cluster_model::{Call, Definition, ExecutionStatus, OnFail, OperationRecord, Outcome, Score, digest};
+
+use crate::action_type::ActionType;
 
 /// Enough for a failure and a full recovery of a promoted instance.
 const RECENT_MAX: usize = 6;
@@ -59,10 +61,10 @@ impl Ledger {
         let records = summary.history.take().into_iter().flat_map(|history| history.operations);
         let mut ledger = Self { summary, started, ..Self::new() };
         for record in records {
-            match record.action.as_str() {
+            match ActionType::of(&record.action) {
                 _ if record.is_last_failure => ledger.failure = Some(record),
                 _ if record.interval_ms > 0 => ledger.recurring.push(record),
-                "promote" | "demote" => ledger.role_change = Some(record),
+                ActionType::Promote | ActionType::Demote => ledger.role_change = Some(record),
                 _ => ledger.activation = Some(record),
             }
         }
@@ -95,7 +97,7 @@ impl Ledger {
 
     /// Whether a migration has handed the resource to another node, and only its stop is left to do.
     pub fn has_migrated(&self) -> bool {
-        self.activation.as_ref().is_some_and(|record| record.action == "migrate_to")
+        self.activation.as_ref().is_some_and(|record| ActionType::of(&record.action) == ActionType::MigrateTo)
     }
 
     pub fn has_failed_monitor(&self) -> bool {
@@ -156,15 +158,16 @@ impl Ledger {
         if has_failed && !is_missing_here(&record) {
             self.count_failure(entry, &record, is_ignored);
         }
-        let is_reload: bool = record.action.starts_with("reload");
-        let is_activation: bool = is_probe(&record) || matches!(&*record.action, "start" | "migrate_from");
-        if is_activation || is_reload && !has_failed || self.started.is_none() {
+        let action = ActionType::of(&record.action);
+        let is_activation: bool =
+            is_probe(&record) || matches!(action, ActionType::Start | ActionType::MigrateFrom);
+        if is_activation || action == ActionType::Reload && !has_failed || self.started.is_none() {
             self.summary.fingerprint = fingerprint(entry.definition.primitive());
             self.started = Some(entry.definition.clone());
         }
-        match record.action.as_str() {
+        match action {
             _ if record.interval_ms > 0 => self.recurring.push(record),
-            "promote" | "demote" => {
+            ActionType::Promote | ActionType::Demote => {
                 // The scheduler compares a promotion's digests too, so they must describe what was started.
                 let names =
                     self.activation.as_ref().and_then(|own| own.restart.as_ref()).map(|(names, _)| names);
@@ -173,9 +176,9 @@ impl Ledger {
                 });
                 self.role_change = Some(record);
             }
-            "asyncmon" => {}
-            _ if is_reload && has_failed => {}
-            _ if is_reload => {
+            ActionType::AsyncMonitor => {}
+            ActionType::Reload if has_failed => {}
+            ActionType::Reload => {
                 for earlier in self.activation.iter_mut().chain(&mut self.role_change) {
                     let call: Call = entry.definition.call(&earlier.action, Duration::ZERO);
                     stamp(earlier, &call, entry.outcome.restart_parameters.as_ref());
@@ -187,9 +190,9 @@ impl Ledger {
     }
 
     pub fn expected_code(&self, call: &Call) -> i32 {
-        match (call.action.as_str(), call.interval.is_zero(), self.summary.level) {
-            ("monitor", true, _) | ("monitor", _, Level::Stopped) => NOT_RUNNING,
-            ("monitor", _, Level::Promoted) => RUNNING_PROMOTED,
+        match (ActionType::of(&call.action), call.interval.is_zero(), self.summary.level) {
+            (ActionType::Monitor, true, _) | (ActionType::Monitor, _, Level::Stopped) => NOT_RUNNING,
+            (ActionType::Monitor, _, Level::Promoted) => RUNNING_PROMOTED,
             _ => SUCCESS,
         }
     }
@@ -219,26 +222,28 @@ impl Ledger {
 
     /// Updates the level and the condition.
     fn summarize(&mut self, record: &OperationRecord, has_failed: bool) {
-        let (was, verb): (Level, Verb) = (self.summary.level, Verb::standing_for(&record.action));
+        let (was, action) = (self.summary.level, ActionType::of(&record.action));
         let code: i32 = plain_code(record);
         let is_refusal: bool = matches!(code, ARGS | PERM | INSTALLED | CONFIGURED);
         let is_promoted: bool = matches!(code, RUNNING_PROMOTED | FAILED_PROMOTED);
-        let (level, condition): (Level, Condition) = match (record.action.as_str(), has_failed) {
-            ("monitor", false) if is_probe(record) => {
+        let (level, condition): (Level, Condition) = match (action, has_failed) {
+            (ActionType::Monitor, false) if is_probe(record) => {
                 let active: Level = if is_promoted { Level::Promoted } else { Level::Started };
                 (if code == NOT_RUNNING { Level::Stopped } else { active }, Condition::Good)
             }
             // Until its stop, the source of a migration counts as active.
-            ("migrate_to", false) => (was, Condition::Good),
-            (_, false) => (verb.leads_to().unwrap_or(was), Condition::Good),
-            ("stop", true) => (was, Condition::Stuck),
-            ("monitor" | "start", true) if is_refusal && was == Level::Stopped => (was, Condition::Absent),
-            ("promote", true) => (Level::Promoted, Condition::Failed),
+            (ActionType::MigrateTo, false) => (was, Condition::Good),
+            (_, false) => (action.verb().leads_to().unwrap_or(was), Condition::Good),
+            (ActionType::Stop, true) => (was, Condition::Stuck),
+            (ActionType::Monitor | ActionType::Start, true) if is_refusal && was == Level::Stopped => {
+                (was, Condition::Absent)
+            }
+            (ActionType::Promote, true) => (Level::Promoted, Condition::Failed),
             (_, true) if is_promoted => (Level::Promoted, Condition::Failed),
             (_, true) => (was.max(Level::Started), Condition::Failed),
         };
         let was_failed: bool = self.summary.condition == Condition::Failed;
-        self.summary.is_recovering = was_failed && record.action == "stop" && !has_failed;
+        self.summary.is_recovering = was_failed && action == ActionType::Stop && !has_failed;
         // One monitor's success does not outweigh the failure of another, or of an action.
         let mut others = self.activation.iter().chain(&self.role_change).chain(&self.recurring);
         let stays_failed: bool = was_failed && record.interval_ms > 0 && others.any(self::has_failed);
@@ -248,15 +253,20 @@ impl Ledger {
 
     fn count_failure(&mut self, entry: &Entry<'_>, record: &OperationRecord, is_ignored: bool) {
         let infinity: u32 = Score::INFINITY.value().unsigned_abs();
-        let increment: u32 = match record.action.as_str() {
+        let action = ActionType::of(&record.action);
+        let increment: u32 = match action {
             _ if is_ignored => 0,
-            "start" | "stop" if entry.is_start_failure_fatal => infinity,
-            "start" | "stop" | "promote" | "demote" | "asyncmon" => 1,
+            ActionType::Start | ActionType::Stop if entry.is_start_failure_fatal => infinity,
+            ActionType::Start
+            | ActionType::Stop
+            | ActionType::Promote
+            | ActionType::Demote
+            | ActionType::AsyncMonitor => 1,
             _ => u32::from(record.interval_ms > 0),
         };
         self.summary.failures = (self.summary.failures + increment).min(infinity);
         self.summary.failure = Some(OpResult {
-            operation: Verb::standing_for(&record.action),
+            operation: action.verb(),
             interval_ms: record.interval_ms,
             // A failure expires `failure-timeout` after it was noticed, however long the call took.
             at_s: u64::try_from(entry.began_s).unwrap_or_default() + entry.took.as_secs(),
@@ -276,7 +286,7 @@ fn stamp(record: &mut OperationRecord, call: &Call, restart_names: Option<&Vec<S
 }
 
 fn is_probe(record: &OperationRecord) -> bool {
-    record.action == "monitor" && record.interval_ms == 0
+    ActionType::of(&record.action) == ActionType::Monitor && record.interval_ms == 0
 }
 
 /// The exit code, with a degraded resource counting as active.

@@ -6,6 +6,8 @@ use cluster_manager_api::Level;
 use cluster_model::{Call, Definition, Operation, OperationRecord, Role};
 use units::Instant;
 
+use crate::action_type::ActionType;
+
 /// A new monitor waits at most this long for its first run, so that it does not compete with a failover.
 const FIRST_RUN_DELAY: Duration = Duration::from_secs(1);
 
@@ -81,7 +83,10 @@ fn recurring(definition: &Definition, level: Level) -> Vec<&Operation> {
     let with_role = |roles: &[Option<Role>]| -> Vec<&Operation> {
         let all = definition.primitive().operations.iter();
         all.filter(|op| {
-            op.is_enabled && !op.interval.is_zero() && can_recur(&op.name) && roles.contains(&op.role)
+            op.is_enabled
+                && !op.interval.is_zero()
+                && ActionType::of(&op.name).can_recur()
+                && roles.contains(&op.role)
         })
         .collect()
     };
@@ -92,8 +97,4 @@ fn recurring(definition: &Definition, level: Level) -> Vec<&Operation> {
             .filter(|own| !own.is_empty())
             .unwrap_or_else(|| with_role(&[None])),
     }
-}
-
-fn can_recur(action: &str) -> bool {
-    action == "monitor" || !Operation::STANDARD_ACTIONS.contains(&action)
 }

@@ -12,6 +12,7 @@ use units::Instant;
 use super::Completion;
 use super::ledger::{Entry, Ledger};
 use super::monitors::Monitors;
+use crate::action_type::ActionType;
 use crate::task::{Origin, Task, Ticket};
 use crate::{Time, management};
 
@@ -153,9 +154,9 @@ impl LocalResource {
     /// The first task, running or queued, that may change the resource's state.
     fn next_verb(&self) -> Option<Verb> {
         let running = self.running.iter().filter(|running| running.ticket.is_some());
-        let queued = self.queue.iter().map(|queued| queued.task.action().unwrap_or("monitor"));
-        let mut actions = running.map(|running| running.call.action.as_str()).chain(queued);
-        actions.find(|action| *action != "notify").map(Verb::standing_for)
+        let queued = self.queue.iter().map(|queued| queued.task.action_type().unwrap_or(ActionType::Monitor));
+        let mut actions = running.map(|running| ActionType::of(&running.call.action)).chain(queued);
+        actions.find(|action| action.affects_state()).map(ActionType::verb)
     }
 
     pub fn tickets(&self) -> impl Iterator<Item = Ticket> {
@@ -211,7 +212,7 @@ impl LocalResource {
                 None => return None,
             };
         call.meta.extend(self.clone_number.clone().map(|number| ("clone".to_owned(), number)));
-        if ticket.is_some() && call.action != "notify" {
+        if ticket.is_some() && ActionType::of(&call.action).affects_state() {
             self.monitors.clear();
         }
         self.running = Some(Running { ticket, call: call.clone(), definition, began: now });
@@ -234,15 +235,22 @@ impl LocalResource {
     fn prepare(&mut self, queued: &Queued) -> Option<(Call, Definition)> {
         let Task::Run { action, meta, .. } = &queued.task else { return None };
         let summary: &Instance = self.ledger.summary();
+        let action_type = ActionType::of(action);
         // The coordinator and a local halt may both have asked for it.
-        if action == "demote" && summary.level == Level::Stopped && summary.condition == Condition::Good {
+        if action_type == ActionType::Demote
+            && summary.level == Level::Stopped
+            && summary.condition == Condition::Good
+        {
             return None;
         }
         let definition: Definition = queued.definition.as_ref().or(self.started())?.clone();
         let mut call: Call = definition.call(action, Duration::ZERO);
         // A resource is taken down with the parameters that it was started with, but with today's timeout.
-        let started =
-            self.started().filter(|_| matches!(&**action, "stop" | "demote" | "notify" | "migrate_to"));
+        let keeps_parameters = matches!(
+            action_type,
+            ActionType::Stop | ActionType::Demote | ActionType::Notify | ActionType::MigrateTo
+        );
+        let started = self.started().filter(|_| keeps_parameters);
         if let Some(original) = started.map(|started| started.call(action, Duration::ZERO)) {
             (call.agent, call.parameters) = (original.agent, original.parameters);
         }
@@ -257,8 +265,7 @@ impl LocalResource {
         if running.ticket.is_none() && !self.monitors.finish(now.monotonic) {
             return Completion::Unchanged;
         }
-        // As in Pacemaker, the result of a notification is ignored.
-        if running.call.action == "notify" {
+        if !ActionType::of(&running.call.action).affects_state() {
             return Completion::Succeeded;
         }
         self.record(&running, outcome, context, now)
@@ -287,8 +294,7 @@ impl LocalResource {
             reason: "Simulated failure".to_owned(),
             ..Outcome::default()
         };
-        // Pacemaker's name for a failure that no operation has found.
-        let call: Call = definition.call("asyncmon", Duration::ZERO);
+        let call: Call = definition.call(ActionType::ASYNC_MONITOR, Duration::ZERO);
         self.monitors.clear();
         self.record(&Running { ticket: None, call, definition, began: now }, &outcome, context, now);
         true
@@ -330,11 +336,9 @@ impl LocalResource {
 
     /// Makes the monitors fit the configuration and the resource's state. Returns whether the history has changed.
     pub fn arm_monitors(&mut self, context: &Context, now: Instant) -> bool {
-        if self
-            .running
-            .as_ref()
-            .is_some_and(|running| running.ticket.is_some() && running.call.action != "notify")
-        {
+        if self.running.as_ref().is_some_and(|running| {
+            running.ticket.is_some() && ActionType::of(&running.call.action).affects_state()
+        }) {
             return false;
         }
         let summary: &Instance = self.ledger.summary();
