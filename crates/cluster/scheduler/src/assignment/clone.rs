@@ -34,15 +34,6 @@ struct Spread {
     counts: Vec<usize>,
 }
 
-/// What becomes of an active instance's claim to its node.
-enum Stay {
-    Kept,
-    /// Other nodes are better for all instances that are left.
-    Outbid,
-    /// Its colocations rule the node out.
-    Impossible,
-}
-
 impl<'a> Assigner<'_, 'a> {
     pub(super) fn assign_clone(&mut self, clone: ResourceId, set: &CloneSet) {
         if set.is_promotable {
@@ -128,7 +119,6 @@ impl<'a> Assigner<'_, 'a> {
             .collect();
         blocked.iter().for_each(|(_, node)| spread.counts[node.0] += 1);
         let mut placed: usize = blocked.len();
-        let mut displaced = Vec::new();
         for &instance in instances {
             if let Some(node) = self.current_node(instance)
                 && !blocked.contains(&(instance, node))
@@ -137,11 +127,7 @@ impl<'a> Assigner<'_, 'a> {
                 && self[node].is_available()
                 && spread.counts[node.0] < share
             {
-                match self.keep_instance(&mut spread, instance, node, max - placed) {
-                    Stay::Kept => placed += 1,
-                    Stay::Impossible if self[instance].is_group() => displaced.push(instance),
-                    Stay::Impossible | Stay::Outbid => {}
-                }
+                placed += usize::from(self.keep_instance(&mut spread, instance, node, max - placed));
             }
         }
         for (instance, node) in blocked {
@@ -150,8 +136,7 @@ impl<'a> Assigner<'_, 'a> {
             self.place_instance(&mut spread, instance, None);
             spread.counts[node.0] = reserved;
         }
-        // As in Pacemaker, a group that cannot stay is replaced by an inactive instance rather than moved.
-        for &instance in instances.iter().filter(|own| !displaced.contains(own)).chain(&displaced) {
+        for &instance in instances {
             if self[instance].stage != Stage::Unassigned {
                 continue;
             }
@@ -195,17 +180,18 @@ impl<'a> Assigner<'_, 'a> {
         }
     }
 
-    /// Leaves the instance on its node if any of the `unplaced` instances would get that node. Otherwise it stays
-    /// unassigned.
+    /// Leaves the instance on its node if any of the `unplaced` instances would get that node, and returns
+    /// whether it has. Otherwise it stays unassigned, except for a group that its colocations drive away: as in
+    /// Pacemaker that is stopped, and an inactive instance or the next transition replaces it.
     fn keep_instance(
         &mut self,
         spread: &mut Spread,
         instance: ResourceId,
         node: NodeId,
         unplaced: usize,
-    ) -> Stay {
+    ) -> bool {
         if !self[instance].scores.permits(node) {
-            return Stay::Outbid;
+            return false;
         }
         let save = |part: ResourceId| {
             (part, self[part].scores.clone(), self[part].notes.len(), self[part].next_role)
@@ -217,7 +203,10 @@ impl<'a> Assigner<'_, 'a> {
             let chosen = self.place_instance(&mut trial, instance, Some(node));
             if chosen == Some(node) {
                 spread.counts[node.0] += 1;
-                return Stay::Kept;
+                return true;
+            }
+            if chosen.is_none() && self[instance].is_group() {
+                return false;
             }
             for (part, scores, note_count, next_role) in &saved {
                 self.release(*part);
@@ -226,10 +215,10 @@ impl<'a> Assigner<'_, 'a> {
                 part.notes.truncate(*note_count);
             }
             if chosen.is_none() {
-                return Stay::Impossible;
+                return false;
             }
         }
-        Stay::Outbid
+        false
     }
 
     fn place_instance(

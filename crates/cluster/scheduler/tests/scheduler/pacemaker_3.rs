@@ -164,3 +164,33 @@ fn a_transient_capacity_counts() {
     cluster.status.nodes[1].utilization.insert("cpu".to_owned(), "1".to_owned());
     assert_eq!(summary(&cluster.schedule()), "Start a n2");
 }
+
+#[test]
+fn a_cloned_group_does_not_move_beside_what_it_must_avoid() {
+    check(
+        "primitive a Dummy; primitive b Dummy; group g a; clone c g meta interleave=true; clone d b",
+        &[("colocation x -inf: c d", "a b | a b", "Stop a n1; Stop a n2")],
+    );
+}
+
+#[test]
+fn a_cloned_group_that_nothing_replaces_starts_in_the_next_transition() {
+    let base =
+        "primitive a Dummy; primitive b Dummy; group g a; clone c g meta clone-max=2; colocation x inf: c b";
+    check(
+        base,
+        &[
+            ("location l b inf: n3", "a | a | b", "Stop a n1; Stop a n2"),
+            ("location l b inf: n3", "a:start,stop | a:start,stop | b", "Start a n3"),
+        ],
+    );
+}
+
+/// Pacemaker 3.0.0 loses the group's colocation with `b` here.
+#[test]
+fn a_members_colocation_displaces_none_of_its_groups() {
+    check(
+        &format!("{ABC}; primitive d Dummy; group g d; colocation x inf: g b; colocation y 10: g a"),
+        &[("colocation z 10: d c", "a c | b", "Start d n2")],
+    );
+}
