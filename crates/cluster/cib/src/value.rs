@@ -28,7 +28,7 @@ pub fn score(text: &str) -> Option<i32> {
         "-infinity" | "-inf" => Some(-INFINITY),
         // Old tools wrote `2.0`.
         number if number.ends_with(".0") => score(number.trim_end_matches(".0")),
-        number => i32::try_from(number.parse::<i64>().ok()?.clamp((-INFINITY).into(), INFINITY.into())).ok(),
+        number => Score::parse(number).map(Score::value),
     }
 }
 

@@ -148,7 +148,7 @@ fn node<'a>(reader: &mut Reader<'a>, element: &'a Element) -> Option<Node> {
         name: name?.value.to_owned(),
         is_ping: kind == Some("ping"),
         attributes: attributes.effective(reader),
-        utilization: utilization.effective(reader),
+        utilization: utilization.amounts(reader),
     };
     (kind != Some("remote")).then_some(node)
 }

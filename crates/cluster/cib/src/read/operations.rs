@@ -99,7 +99,8 @@ pub fn read<'a>(
 /// Since 2.1.7, Pacemaker evaluates an operation's own meta-attributes for each node.
 fn refuse_options_by_node<'a>(reader: &mut Reader<'a>, op: &'a Element) {
     if op.all("meta_attributes").flat_map(Element::descendants).any(|inner| inner.name == "expression") {
-        let reason = "an operation has the same options on all nodes, so such an expression never holds";
+        let reason =
+            "an operation has the same options on all nodes, so such an expression sees no attribute";
         reader.unsupported(op, "a rule on node attributes", Risk::Degraded, reason);
     }
 }

@@ -76,7 +76,7 @@ impl<'a> Sets<'a> {
         }
     }
 
-    /// The pairs for a subject. Expressions over node attributes are false here, as in Pacemaker.
+    /// The pairs for a subject. No node's attributes are known here.
     pub fn pairs(&self, reader: &mut Reader<'a>, subject: &Subject<'_>) -> Pairs<'a> {
         let mut pairs: Vec<Pair<'a>> = Vec::new();
         for set in &self.0 {
@@ -160,6 +160,18 @@ impl<'a> Pairs<'a> {
     /// The value that counts for each name. It takes nothing.
     pub fn effective(&self, reader: &mut Reader<'a>) -> Attributes {
         attributes(reader, self.0.iter().filter(|pair| pair.is_active).map(|pair| &pair.setting))
+    }
+
+    /// The effective pairs of a `<utilization>`. As in Pacemaker, an invalid amount is its leading digits, or else zero.
+    pub fn amounts(&self, reader: &mut Reader<'a>) -> Attributes {
+        let amount = |text: &str| value::leading_integer(text).unwrap_or_default();
+        for Pair { setting, .. } in
+            self.0.iter().filter(|pair| pair.setting.value.trim().parse::<i64>().is_err())
+        {
+            let remark = format!("a whole number is expected, so it counts as {}", amount(setting.value));
+            reader.warn(setting.element, format_args!("{}={}", setting.name, setting.value), &remark);
+        }
+        self.effective(reader).into_iter().map(|(name, text)| (name, amount(&text).to_string())).collect()
     }
 
     /// Takes the pairs whose names are `wanted`, and returns them.

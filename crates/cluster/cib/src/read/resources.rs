@@ -206,7 +206,7 @@ impl<'a> Resources<'a, '_> {
         let utilization: Pairs<'a> =
             Sets::read(self.reader, &owners, "utilization", None).pairs(self.reader, &Subject::default());
         let utilization =
-            AttributeSet { rule: Rule::Constant(true), values: utilization.effective(self.reader) };
+            AttributeSet { rule: Rule::Constant(true), values: utilization.amounts(self.reader) };
         let spelled_out: Vec<(&str, &str)> = element.pairs("instance_attributes").collect();
         Primitive {
             id: element.id().to_owned(),

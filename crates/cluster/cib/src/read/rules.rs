@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cluster_model::{Agent, AttributeTest, Comparison, Rule, ValueSource, ValueType};
+use cluster_model::{Agent, AttributeTest, Attributes, Comparison, Rule, ValueSource, ValueType};
 use regex::{Captures, Regex, RegexBuilder};
 use support::Risk;
 
@@ -29,7 +29,8 @@ pub enum Condition<'a> {
     Operation { name: &'a str, interval: Option<Duration> },
 }
 
-/// What a rule is applied to. An expression about something that is absent is false.
+/// What a rule is applied to. An expression about something that is absent is false, except that Pacemaker 3 takes
+/// an absent node for one without attributes.
 #[derive(Clone, Copy, Default)]
 pub struct Subject<'s> {
     pub has_node: bool,
@@ -143,8 +144,12 @@ impl<'a> Condition<'a> {
             }
             Self::Attribute(test) => {
                 let text_bytes: usize = test.attribute.len() + test.value.as_ref().map_or(0, String::len);
-                if !subject.has_node || !reader.has_room_for(text_bytes) {
+                if !reader.has_room_for(text_bytes) {
                     return Rule::Constant(false);
+                }
+                if !subject.has_node {
+                    let holds = Rule::Attribute(test.clone()).matches(&Attributes::new(), &|_, _| None);
+                    return Rule::Constant(holds && reader.dialect() >= Dialect::V3);
                 }
                 Rule::Attribute(AttributeTest {
                     attribute: subject.expand(reader, &test.attribute),

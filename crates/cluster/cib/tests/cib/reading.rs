@@ -153,3 +153,20 @@ fn saved_forms_of_xml_give_the_clean_result() {
     }
     assert_eq!(Element::from_bytes(b"<cib>\n<node uname='\xe9'/></cib>").unwrap_err().line, 2);
 }
+
+#[test]
+fn an_invalid_utilization_counts_by_its_leading_digits_with_a_warning() {
+    let text = "node a utilization cpu=1.5 disk=7; primitive x Dummy utilization cpu=many memory=4G";
+    let reading = crate::read(&crate::cib(&text.replace("; ", "\n")));
+    let configuration = &reading.configuration;
+    assert_eq!(listed(&configuration.nodes[0].utilization), "cpu=1 disk=7");
+    assert_eq!(listed(&configuration.primitive("x").unwrap().utilization[0].values), "cpu=0 memory=4");
+    assert!(reading.findings.is_empty(), "{:?}", reading.findings);
+    assert_eq!(reading.warnings.iter().filter(|text| text.contains("whole number")).count(), 3);
+}
+
+#[test]
+fn a_score_of_any_length_is_infinite() {
+    let scores = ["99999999999999999999", "-99999999999999999999"].map(cluster_cib::score);
+    assert_eq!(scores, [Some(1_000_000), Some(-1_000_000)]);
+}

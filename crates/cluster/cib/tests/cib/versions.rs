@@ -141,3 +141,15 @@ fn a_master_becomes_a_promotable_clone_in_schema_4() {
         assert!(accepted(&cib).resources[0].as_clone().unwrap().is_promotable);
     }
 }
+
+#[test]
+fn a_rule_without_a_node_sees_no_attribute_since_3() {
+    for (operation, holds) in [("not_defined", true), ("ne", true), ("defined", false), ("eq", false)] {
+        let expression = format!("<expression attribute='site' operation='{operation}' value='east'/>");
+        let defaults = set("meta_attributes", &expression, "target-role=Stopped");
+        let applies = for_each_writer(&with_xml("primitive a Dummy", "rsc_defaults", &defaults), |cib| {
+            read(cib).configuration.resources[0].options().target_role == TargetRole::Stopped
+        });
+        assert_eq!(applies, [false, false, false, false, holds, holds], "{operation}");
+    }
+}
