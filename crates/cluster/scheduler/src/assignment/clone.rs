@@ -50,7 +50,7 @@ impl<'a> Assigner<'_, 'a> {
             }
         }
         let mut instances: Vec<ResourceId> = self[clone].children.clone();
-        instances.sort_by_cached_key(|&instance| self.rank(instance));
+        instances.sort_by_cached_key(|&instance| self.rank(instance, None));
         let parts = instances.iter().filter(|_| set.is_unique).flat_map(|&instance| self.family(instance));
         let own_scores: HashMap<ResourceId, Scores> =
             parts.map(|part| (part, self[part].scores.clone())).collect();
@@ -65,7 +65,8 @@ impl<'a> Assigner<'_, 'a> {
         }
     }
 
-    pub(super) fn rank(&mut self, instance: ResourceId) -> Rank {
+    /// The preferences of `excluded`, and of what lies behind it, do not count.
+    pub(super) fn rank(&mut self, instance: ResourceId, excluded: Option<ResourceId>) -> Rank {
         let own: &Resource<'a> = &self[instance];
         let current: Option<NodeId> = self.current_node(instance);
         let kept: Option<NodeId> = current.filter(|&node| own.scores.permits(node));
@@ -81,18 +82,23 @@ impl<'a> Assigner<'_, 'a> {
             rank.is_on_unavailable_node = !self[node].is_available();
             rank.is_clone_banned = self.root(instance).scores.get(node).is_none();
             rank.is_failed = self.any_in(instance, |part| part.is_failed);
-            rank.colocation_score = Reverse(self.colocation_score(instance, node));
+            rank.colocation_score = Reverse(self.colocation_score(instance, node, excluded));
         }
         rank
     }
 
     /// How much the resources that are colocated with the clone like this node.
-    fn colocation_score(&mut self, instance: ResourceId, node: NodeId) -> Score {
+    fn colocation_score(
+        &mut self,
+        instance: ResourceId,
+        node: NodeId,
+        excluded: Option<ResourceId>,
+    ) -> Score {
         let clone: ResourceId = self[instance].root;
         let mut scores: Scores = Scores::new(self.nodes.len(), None);
         let is_leaving: bool = !self[node].is_online || self[node].is_shutting_down;
         scores.set(node, if is_leaving { Score::MINUS_INFINITY } else { Score::ZERO });
-        let how: Influence = Influence { is_binding: true, ..Influence::default() };
+        let how: Influence = Influence { is_binding: true, excluded, ..Influence::default() };
         for link in self[clone].primaries.clone() {
             scores = self.influenced(scores, self.colocations[link].primary, link, how);
         }

@@ -59,10 +59,11 @@ impl<'a> Assigner<'_, 'a> {
             self.rate(clone, instance);
         }
         self.add_colocated_preferences(clone, &instances);
+        // The clone's scores now hold the promotion scores. These must not come back by way of its primaries.
         instances.sort_by_cached_key(|&instance| {
             let claim =
                 (self.cannot_be_demoted(instance), self[instance].promotion_score, self.role(instance));
-            (Reverse(claim), self.rank(instance))
+            (Reverse(claim), self.rank(instance, Some(clone)))
         });
         self[clone].children.clone_from(&instances);
         let is_managed: bool = self[clone].is_managed;

@@ -194,3 +194,17 @@ fn a_members_colocation_displaces_none_of_its_groups() {
         &[("colocation z 10: d c", "a c | b", "Start d n2")],
     );
 }
+
+#[test]
+fn a_tie_for_promotion_goes_to_the_node_that_the_primary_prefers() {
+    check(
+        &format!(
+            "{PROMOTABLE}; primitive q Stateful; group g q; clone c g meta promotable=true interleave=true"
+        ),
+        &[(
+            "colocation x inf: c:Promoted ms",
+            "p q | p q master-p=10",
+            "Promote p Unpromoted -> Promoted n2; Promote q Unpromoted -> Promoted n2",
+        )],
+    );
+}
