@@ -149,6 +149,7 @@ const WITHIN_LAYER: &[(&str, &str)] = &[
     ("nbd", "block"),
     ("observe", "control"),
     ("observe", "os"),
+    ("status", "cluster-sbd"),
     ("threads", "os"),
     ("tls", "observe"),
     ("tls-admin", "status"),

@@ -9,6 +9,7 @@ use crate::background::{self, Outcome};
 use crate::devices::{self, Results};
 use crate::disk::{Disk, DiskError, Slot};
 use crate::format::{Header, Message, Timeouts};
+use crate::obstacle::Obstacle;
 use crate::settings::{Arguments, Settings, check_name};
 use crate::{watch, watchdog};
 
@@ -30,9 +31,12 @@ pub fn sbd(args: Vec<OsString>) -> ExitCode {
 fn dispatch(arguments: &Arguments) -> Result<ExitCode, String> {
     let words: Vec<&str> =
         [&arguments.command].into_iter().chain(&arguments.operands).map(String::as_str).collect();
-    let settings =
-        Settings::of_command(&arguments.options, words == ["watch"]).map_err(|why| why.to_string())?;
-    let settings = &settings;
+    let is_daemon = words == ["watch"];
+    let settings = Settings::of_command(&arguments.options, is_daemon).map_err(|why| why.to_string());
+    if let Some(why) = settings.as_ref().err().filter(|_| is_daemon) {
+        Obstacle::from(why.clone()).record();
+    }
+    let settings = &settings?;
     let recipient = |node: &str| {
         let node = if node == "LOCAL" { &settings.node } else { node };
         check_name(node).map(|()| node.to_owned())

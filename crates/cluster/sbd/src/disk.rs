@@ -38,9 +38,7 @@ pub enum DiskError {
     OtherTimeouts,
     #[error("its header, or this node's slot, has changed")]
     Changed,
-    #[error(
-        "this node was fenced by {0}, and SBD_STARTMODE is clean; run `sbd -d DEVICE message LOCAL clear` to let it start"
-    )]
+    #[error("this node was fenced by {0}, and SBD_STARTMODE is clean")]
     Fenced(String),
 }
 

@@ -5,6 +5,7 @@
 //! - `format` is the layout of an SBD device, `disk` accesses one, and `devices` all of them under a time limit.
 //! - `command` has the other commands of `sbd`, and `agent` is the fence agent behind `stonith:external/sbd`.
 //! - [`settings`] reads the options and /etc/default/sbd.
+//! - An [`Obstacle`] tells `lockstep status` why the daemon has not started.
 //!
 //! *Invariant:* without disks, a watcher that has accepted a report feeds the watchdog only before the deadline in
 //! that daemon's latest report, until the same daemon releases it.
@@ -16,6 +17,7 @@ mod devices;
 mod disk;
 mod format;
 mod machine;
+mod obstacle;
 pub mod protocol;
 pub mod settings;
 mod watch;
@@ -23,4 +25,5 @@ mod watchdog;
 
 pub use agent::{agent_command_line, fence_external_sbd};
 pub use command::{command_line, sbd};
+pub use obstacle::Obstacle;
 pub use watch::health::{Health, Verdict};

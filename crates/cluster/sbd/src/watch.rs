@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use control::{Server, readiness};
+use control::{Access, Client, Role, Server, readiness};
 use os::clock::boottime;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM, SIGUSR1};
 use tracing::level_filters::LevelFilter;
@@ -19,6 +19,7 @@ use crate::background::{self, Foreground, Outcome};
 use crate::disk::DiskError;
 use crate::format::{Timeouts, seconds};
 use crate::machine::{self, Reset};
+use crate::obstacle::Obstacle;
 use crate::protocol::{self, Request, Status};
 use crate::settings::Settings;
 use crate::watchdog::Watchdog;
@@ -61,19 +62,27 @@ fn run_here(settings: &Settings, mut foreground: Option<Foreground>) -> ExitCode
     {
         eprintln!("sbd: {why}");
     }
-    let Err(why) = watch(settings, &mut foreground) else { return ExitCode::SUCCESS };
+    let why = if Client::connect(&protocol::socket(), seconds(1)).is_ok() {
+        "sbd is already running".to_owned()
+    } else {
+        let Err(obstacle) = watch(settings, &mut foreground) else { return ExitCode::SUCCESS };
+        obstacle.record();
+        let advice = obstacle.remedy.map(|command| format!("; run `{command}`, and start again"));
+        obstacle.reason + &advice.unwrap_or_default()
+    };
     let mut outcome = Outcome::default();
     outcome.fail("sbd", why);
     foreground.into_iter().for_each(|foreground| foreground.finish(&outcome));
     outcome.print()
 }
 
-fn watch(settings: &Settings, foreground: &mut Option<Foreground>) -> Result<(), String> {
+fn watch(settings: &Settings, foreground: &mut Option<Foreground>) -> Result<(), Obstacle> {
+    Obstacle::clear();
     let timeouts = start::find_timeouts(settings)?;
     if timeouts.watchdog_s == 0 {
-        return Err("the watchdog timeout must be at least 1 second".to_owned());
+        return Err("the watchdog timeout must be at least 1 second".to_owned().into());
     }
-    start::delay(settings, &timeouts)?;
+    start::delay(settings, &timeouts);
     if settings.is_real_time {
         avoid_delays();
     }
@@ -94,14 +103,21 @@ fn watch(settings: &Settings, foreground: &mut Option<Foreground>) -> Result<(),
         let timeout = watchdog.as_ref().map(|own| own.timeout().max(seconds(timeouts.watchdog_s)));
         watcher.state().health.arm(boottime());
         let served = Arc::clone(&watcher);
-        std::thread::spawn(move || server.serve(|_, request| served.answer(request, timeout)));
+        std::thread::spawn(move || {
+            server.serve_with_roles(access, |_, request| served.answer(request, timeout))
+        });
+        Obstacle::clear();
         tracing::info!(devices = count, watchdog_timeout_s = timeout.map(|own| own.as_secs()), "watching");
         readiness::notify("READY=1\nSTATUS=Watching");
         foreground.take().into_iter().for_each(|foreground| foreground.finish(&Outcome::default()));
         watcher.feed(watchdog, &is_signalled);
     });
     settings.pid_file.iter().chain([&protocol::socket()]).for_each(|path| drop(std::fs::remove_file(path)));
-    result
+    Ok(result?)
+}
+
+fn access(request: &Request) -> Access {
+    Access { role: Role::Admin, is_periodic: matches!(request, Request::Report(_)) }
 }
 
 fn arm(settings: &Settings, timeouts: &Timeouts) -> Result<Option<Watchdog>, String> {

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use block::mountinfo::{Mount, unescape};
 use cluster_conf::{COROSYNC_CONF, Settings};
+use cluster_sbd::Obstacle;
 use observe::{DaemonStatus, Kind, Program, Subject, condition};
 
 const DRBD_CONF: &str = "/etc/drbd.conf";
@@ -76,12 +77,15 @@ impl Host {
     }
 
     fn not_running(&mut self, program: Program, configured: String) {
+        let mut reason = format!("{configured}, and Lockstep's daemon is not running");
+        let mut command = program.start_command("");
+        if let Some(sbd) = (program == Program::Cluster).then(Obstacle::of_service).flatten() {
+            reason += &format!(". It needs sbd, which has not started: {}", sbd.reason);
+            command = sbd.remedy.map(|remedy| format!("{remedy} && {command}")).unwrap_or(command);
+        }
         let mut subject = Subject::new(Kind::Daemon, program.to_string(), "not running");
-        subject.set("start_command", program.start_command(""));
-        subject.raise(
-            &condition::DAEMON_NOT_RUNNING,
-            format!("{configured}, and Lockstep's daemon is not running"),
-        );
+        subject.set("start_command", command);
+        subject.raise(&condition::DAEMON_NOT_RUNNING, reason);
         self.subjects.push(subject);
     }
 

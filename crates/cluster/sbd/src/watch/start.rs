@@ -2,17 +2,18 @@
 
 use std::time::Duration;
 
-use control::{Client, readiness};
+use control::readiness;
 use os::clock::boottime;
 
 use super::{TICK, Watcher};
 use crate::disk::DiskError;
 use crate::format::{Timeouts, seconds};
+use crate::obstacle::{Obstacle, command};
 use crate::settings::{Settings, StartDelay};
 use crate::{devices, protocol};
 
 /// The timeouts of the first device that answers, or without devices those of the settings.
-pub fn find_timeouts(settings: &Settings) -> Result<Timeouts, String> {
+pub fn find_timeouts(settings: &Settings) -> Result<Timeouts, Obstacle> {
     let began = boottime();
     while !settings.devices.is_empty() {
         let results = devices::all(settings, |disk| disk.header());
@@ -20,9 +21,12 @@ pub fn find_timeouts(settings: &Settings) -> Result<Timeouts, String> {
             return Ok(header.timeouts);
         }
         let why = devices::failures(&results).join("; ");
+        let remedy = Some(command(&settings.devices, &["dump"]));
+        let obstacle = Obstacle { reason: format!("no device can be used: {why}"), remedy };
         if boottime() - began >= settings.start_timeout {
-            return Err(format!("no device can be used: {why}"));
+            return Err(obstacle);
         }
+        obstacle.record();
         readiness::notify(&format!("STATUS=Waiting for a device: {why}"));
         std::thread::sleep(seconds(1));
     }
@@ -30,10 +34,7 @@ pub fn find_timeouts(settings: &Settings) -> Result<Timeouts, String> {
 }
 
 /// Waits for `SBD_DELAY_START`, and for the watchdog of a daemon that has died, which a new one would save from its reset.
-pub fn delay(settings: &Settings, timeouts: &Timeouts) -> Result<(), String> {
-    if Client::connect(&protocol::socket(), seconds(1)).is_ok() {
-        return Err("sbd is already running".to_owned());
-    }
+pub fn delay(settings: &Settings, timeouts: &Timeouts) {
     let twice_the_timeout = seconds(timeouts.watchdog_s) * 2;
     let configured = match settings.start_delay {
         StartDelay::Fixed(delay) => delay,
@@ -46,13 +47,13 @@ pub fn delay(settings: &Settings, timeouts: &Timeouts) -> Result<(), String> {
         let why = if has_died { "the previous sbd has not exited cleanly" } else { "SBD_DELAY_START" };
         tracing::info!(why, "starting in {} s", delay.as_secs());
         readiness::notify(&format!("STATUS=Starting in {} s: {why}", delay.as_secs()));
+        Obstacle::from(format!("it waits {} s before it starts: {why}", delay.as_secs())).record();
         std::thread::sleep(delay);
     }
-    Ok(())
 }
 
 /// Waits until this node has read its mailbox on enough devices.
-pub fn await_mailboxes(watcher: &Watcher) -> Result<(), String> {
+pub fn await_mailboxes(watcher: &Watcher) -> Result<(), Obstacle> {
     let first_read = seconds(watcher.timeouts.allocate_s) * 2 + watcher.settings.io_timeout;
     let until = boottime() + watcher.settings.start_timeout.max(first_read);
     loop {
@@ -63,7 +64,10 @@ pub fn await_mailboxes(watcher: &Watcher) -> Result<(), String> {
         }
         if was_fenced || boottime() >= until {
             let problems = watcher.device_problems(&state).into_iter().map(|(_, why)| why);
-            return Err(problems.collect::<Vec<_>>().join("; "));
+            let words: &[&str] =
+                if was_fenced { &["message", &watcher.settings.node, "clear"] } else { &["dump"] };
+            let remedy = Some(command(&watcher.settings.devices, words));
+            return Err(Obstacle { reason: problems.collect::<Vec<_>>().join("; "), remedy });
         }
         drop(state);
         std::thread::sleep(TICK);
