@@ -1,7 +1,7 @@
 //! `corosync-cfgtool`: shows the state of the heartbeat links, and reloads corosync.conf.
 
 use std::ffi::OsString;
-use std::process::{Command, ExitCode};
+use std::process::ExitCode;
 
 use clap::{ArgGroup, CommandFactory, Parser};
 use cluster_api::membership::{NodeStatus, Request, Status};
@@ -61,8 +61,7 @@ pub fn corosync_cfgtool(args: Vec<OsString>) -> ExitCode {
     }
     let status = status();
     if let Some(original) = corosync_original::find(PROGRAM, status.as_ref()).filter(|_| !options.status) {
-        let ran = Command::new(original).args(args).status();
-        return match ran.map(|ran| ran.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(1)) {
+        return match corosync_original::run(&original, &args) {
             Ok(0) if options.reload && status.is_some() => {
                 exit_status(PROGRAM, daemon::change_membership(&Request::Reload))
             }

@@ -1,6 +1,8 @@
 //! Corosync's own tools, for clusters whose membership Corosync provides.
 
-use std::path::PathBuf;
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use cluster_api::membership::Status;
 
@@ -12,6 +14,12 @@ pub fn find(program: &str, status: Option<&Status>) -> Option<PathBuf> {
     let mut paths = SUFFIXES.iter().map(|suffix| PathBuf::from(format!("/usr/sbin/{program}{suffix}")));
     let original = paths.find(|path| path.symlink_metadata().is_ok_and(|file| file.is_file()));
     original.filter(|_| status.is_none_or(|status| status.is_on_corosync) && is_corosync_running())
+}
+
+/// Runs an original, and returns its exit status.
+pub fn run(original: &Path, args: &[OsString]) -> std::io::Result<u8> {
+    let ran = Command::new(original).args(args).status()?;
+    Ok(ran.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(1))
 }
 
 /// Corosync's services listen on abstract sockets.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use clap::{CommandFactory, Parser, ValueEnum};
 use cluster_api::membership::{NodeStatus, Request, Status};
 
-use crate::{daemon, exit_status, status};
+use crate::{corosync_original, daemon, exit_status, status};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -87,11 +87,15 @@ const PROGRAM: &str = "corosync-quorumtool";
 const NOT_QUORATE: u8 = 2;
 
 pub fn corosync_quorumtool(args: Vec<OsString>) -> ExitCode {
-    let options: CommandLine = cli::parse(args, 1);
+    let options: CommandLine = cli::parse(args.clone(), 1);
     if options.unregisters_device {
         return exit_status(PROGRAM, Err("-f is unsupported; remove the quorum device from corosync.conf"));
     }
     if let Some(votes) = options.expected_votes {
+        if let Some(original) = corosync_original::find(PROGRAM, status().as_ref()) {
+            let ran = corosync_original::run(&original, &args);
+            return ran.map_or_else(|why| exit_status(PROGRAM, Err(why)), ExitCode::from);
+        }
         return exit_status(PROGRAM, daemon::change_membership(&Request::ExpectVotes(votes)));
     }
     let mut shown: String = String::new();
