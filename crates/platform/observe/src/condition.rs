@@ -111,7 +111,8 @@ codes! {
     CLUSTER_NO_QUORUM: Critical "cluster-no-quorum"
         "This node may not write: its partition lacks votes, or a lost node is not yet known to be off. \
          Mirrors and GFS2 wait, and resources are stopped."
-        "Bring back the missing nodes. If they are certainly off, confirm that: `{unblock_command}`.";
+        "Bring back the missing nodes, or repair the network to them. If they are certainly off, confirm that: \
+         `{unblock_command}`.";
     CLUSTER_NODE_DOWN: Warning "cluster-node-down"
         "A configured node is not a member of the cluster."
         "Check that {item} is on and reachable, and run `lockstep status` there.";
@@ -124,7 +125,7 @@ codes! {
         "Check the network to {item}; `corosync-cfgtool -s` lists the links.";
     CLUSTER_WITNESS_DOWN: Warning "cluster-witness-down"
         "The witness does not vote for this node. Losing a node now may cost the quorum."
-        "Run `lockstep status` on the witness, or check the witness disk.";
+        "Run `lockstep status` on the witness. For a witness disk, do what the reason says, or restore access to it.";
     CLUSTER_FENCING_FAILED: Critical "cluster-fencing-failed"
         "A node could not be fenced. Recovery may be waiting for that."
         "Repair the fence device, or turn {item} off yourself and run `lockstep cluster confirm-off \
@@ -135,11 +136,11 @@ codes! {
          `lockstep cluster confirm-off {item}`.";
     CLUSTER_SBD_DEGRADED: Warning "cluster-sbd-degraded"
         "An SBD device cannot be read, or this node may keep running when the others fence it through SBD."
-        "Check the devices with `sbd -d DEVICE list`, and the settings with `lockstep lint`.";
+        "Repair the device that the reason names; sbd keeps trying it. Check the settings with `lockstep lint`.";
     CLUSTER_NODE_REJECTED: Critical "cluster-node-rejected"
         "A node is running with another key, or with settings that do not fit the members', so it cannot be a member."
-        "Give all nodes the same /etc/corosync/authkey and corosync.conf. Then run `corosync-cfgtool -R` on a member, \
-         and `systemctl restart corosync` on {item}.";
+        "Give all nodes the same /etc/corosync/authkey and corosync.conf. Then run `corosync-cfgtool -R` here and on \
+         {item}. A node that had the wrong cluster name needs `systemctl restart corosync` instead.";
     CLUSTER_SETTINGS_DIFFER: Warning "cluster-settings-differ"
         "The nodes run with different votes or timeouts. A write lease needs a quorum by each of their settings."
         "Give all nodes the same corosync.conf, and run `corosync-cfgtool -R`. If {item} is off, confirm that with \
@@ -147,15 +148,17 @@ codes! {
     CLUSTER_NODE_UNCONNECTED: Critical "cluster-node-unconnected"
         "A node sends heartbeats, but its TCP port is filtered or TLS fails. It is kept out, excluded if a quorum remains, or \
          fenced. Where none of that is possible, no resource is recovered."
-        "Open that port on {item}, or compare `lockstep tls status` on both nodes. It then joins by itself. To go on \
-         without it, run `systemctl restart corosync` there.";
+        "Open that port on {item}, or compare `lockstep tls status` on both nodes. It then joins by itself, and \
+         `corosync-quorumtool -l` lists it. If resources wait for it, run `systemctl restart corosync` there. If locks \
+         do, turn it off, or run `stonith_admin --reboot {item}`.";
     CLUSTER_STATE_UNSAVED: Critical "cluster-state-unsaved"
         "The disk of /var/lib is full, read-only or hung. The node works from memory, but gets no write lease \
          while a lost node is not fenced."
         "Free space or repair the disk; see `df /var/lib/corosync /var/lib/pacemaker`. The daemon keeps trying.";
     CLUSTER_WAITING_FOR_NODE: Critical "cluster-waiting-for-node"
         "A member cannot save the membership while a lost node is not fenced. No resource is recovered meanwhile."
-        "Run `lockstep status` on {item}.";
+        "Repair the disk of {item}; `lockstep status` there says what has failed. If the lost nodes are certainly off, \
+         run `{unblock_command}` there.";
     CLUSTER_STOP_WAITING: Warning "cluster-stop-waiting"
         "The cluster daemon was told to stop, and stays a member until a shared GFS2 or a lockspace is no longer in use."
         "End its users. `{release_command}` does that without asking.";
@@ -172,14 +175,15 @@ codes! {
         "Stop it by hand on {item}, then run `crm resource cleanup {name}`.";
     RESOURCE_STOPPED: Critical "resource-stopped"
         "A resource that should run, or be promoted, is not on any member."
-        "See `crm status` for failures and standby nodes, and `crm configure show` for constraints.";
+        "If it waits for quorum or fencing, follow the advice for the cluster. Otherwise remove the cause: see `crm status` \
+         for failures and standby nodes, and `crm configure show` for constraints.";
     RESOURCE_UNMANAGED: Info "resource-unmanaged"
         "The cluster neither starts nor stops this resource, because of `maintenance-mode` or \
          `is-managed=false`."
         "When the maintenance is over, reset that setting; see `crm configure show`.";
     LOCKSPACE_RECOVERING: Warning "lockspace-recovering"
         "The lockspace grants no locks while its members change. This normally takes a moment."
-        "If it lasts, restore quorum or fence the lost node; see `dlm_tool ls`.";
+        "If it lasts, follow the advice on the node that is lost or unconnected. `dlm_tool ls` lists the members.";
     FILESYSTEM_NOT_MOUNTED: Critical "filesystem-not-mounted"
         "/etc/fstab lists a GFS2 or GlusterFS file system, without `noauto`, that is not mounted."
         "Run `mount {name}`.";
