@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
-pub use shared_disk::SharedDisk;
+pub use shared_disk::{Frozen, SharedDisk};
 
 /// The exit status and output of a finished command.
 #[derive(Debug)]

@@ -1,6 +1,8 @@
 //! A disk that several lab servers use at once.
 
-use std::process::Command;
+use std::io::{BufRead, BufReader};
+use std::os::unix::process::CommandExt;
+use std::process::{Child, Command, Stdio};
 
 use crate::TestLab;
 
@@ -22,6 +24,30 @@ impl SharedDisk {
     #[track_caller]
     pub fn add_to(&self, lab: &TestLab, server: &str, path: &str) {
         lab.inside(server, &format!("mknod {path} b 7 {}", self.0.trim_start_matches("/dev/loop")));
+    }
+
+    /// Blocks all writes to the file system on the disk, until the result is dropped.
+    #[track_caller]
+    pub fn freeze(&self) -> Frozen {
+        let script = r#"mount "$0" /mnt && fsfreeze --freeze /mnt && { echo frozen; read -r _; fsfreeze --unfreeze /mnt; }"#;
+        let mut command = Command::new("unshare");
+        command.args(["--mount", "sh", "-c", &format!("trap '' PIPE; {script}"), &self.0]);
+        // A test that times out is killed with its process group.
+        command.process_group(0).stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut frozen = Frozen(command.spawn().expect("unshare runs"));
+        let answer = BufReader::new(frozen.0.stdout.take().expect("it is piped")).lines().next();
+        assert!(answer.is_some_and(|line| line.is_ok()), "cannot freeze {}", self.0);
+        frozen
+    }
+}
+
+/// A process that thaws a file system when its standard input closes, and so also if the test is killed.
+pub struct Frozen(Child);
+
+impl Drop for Frozen {
+    fn drop(&mut self) {
+        // This closes the standard input first.
+        let _ = self.0.wait();
     }
 }
 

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use testing_lab::{TestLab, can_run, cluster};
 
+use crate::advice::await_condition;
+
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 const NODES: [(&str, &str); 2] = [("a", "10.1.0.2"), ("b", "10.1.0.3")];
@@ -117,7 +119,7 @@ fn a_resource_waits_for_the_node_that_was_shut_down_with_it() {
     lab.wait_until(TIMEOUT, "b", "lockstep cluster upgrade");
     lab.wait_until(TIMEOUT, "b", "crm -w status | grep LOCKED");
     lab.inside("b", "crm resource cleanup; crm -w status; ! test -e /run/db");
-    lab.inside("b", r#"set -e; advice=$(crm status | grep -o 'crm_resource --refresh[^`]*'); $advice"#);
+    lab.inside("b", &await_condition(&lab, "b", "resource-stopped", "locked to a").command("crm_resource"));
     lab.wait_until(TIMEOUT, "b", RUNS);
     lab.inside("b", "crm configure rsc_defaults resource-stickiness=200");
     restart("a");

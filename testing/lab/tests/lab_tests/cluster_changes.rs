@@ -1,9 +1,12 @@
 //! Timeouts, links, the key and the list of nodes change while the cluster runs.
 
+use std::path::Path;
+
 use testing_lab::{TestLab, can_run, cluster};
 
+use crate::advice::{advised_command, await_condition};
 use crate::cluster_waits::{
-    DEVICE, NODES, RUNS, TIMEOUT, advised_command, await_condition, await_members, kill, restart, start, stop,
+    DEVICE, NODES, RUNS, TIMEOUT, await_members, boot, configure, kill, restart, start, stop,
 };
 use crate::shared_gfs2::Disk;
 
@@ -183,6 +186,78 @@ fn one_node_after_the_other_restarts_with_a_new_token_and_a_third_node() {
 }
 
 #[test]
+fn one_reload_that_the_status_advises_admits_a_node_or_ends_a_difference() {
+    if !can_run("one_reload_that_the_status_advises_admits_a_node_or_ends_a_difference") {
+        return;
+    }
+    let lab = start("advised-reload", 2, "a", "property stonith-enabled=false");
+    lab.boot("c", &["net"]);
+    let started = lab.inside("a", STARTED);
+    edit(&lab, &["a", "b"], THIRD);
+    copy_files(&lab, "a", "c");
+    stop(&lab, "b");
+    ["b", "c"].into_iter().for_each(|server| cluster::daemon(&lab, server, "cluster daemon"));
+    await_members(&lab, "a", 2);
+    lab.inside("b", &advised_command(&lab, "b", "cluster-node-rejected", "the member a does not know c"));
+    await_members(&lab, "a", 3);
+
+    edit(&lab, &["a", "b", "c"], "s/token: .*/token: 1500/");
+    stop(&lab, "b");
+    cluster::daemon(&lab, "b", "cluster daemon");
+    lab.wait_until(TIMEOUT, "a", "crm_mon -1 | grep -F 'Online: [ a b c ]'");
+    lab.inside("a", &advised_command(&lab, "a", "cluster-settings-differ", "b has other votes or timeouts"));
+    lab.wait_until(TIMEOUT, "a", "lockstep status");
+    assert_eq!(lab.inside("a", STARTED), started);
+}
+
+#[test]
+fn one_node_whose_settings_give_a_lost_node_quorum_waits_for_the_advised_command() {
+    if !can_run("one_node_whose_settings_give_a_lost_node_quorum_waits_for_the_advised_command") {
+        return;
+    }
+    let lab = start("differing", 3, "c", "property stonith-enabled=false\nlocation second db 50: a");
+    edit(&lab, &["b"], r"s/name: c/&\nquorum_votes: 3/");
+    stop(&lab, "b");
+    cluster::daemon(&lab, "b", "cluster daemon");
+    await_members(&lab, "a", 3);
+    await_condition(&lab, "a", "cluster-settings-differ", "b has other votes");
+    kill(&lab, "c");
+    let advised = advised_command(&lab, "a", "cluster-no-quorum", "by some of them c may have a quorum");
+    lab.inside("a", &format!("sleep 2; ! {RUNS} && {advised}"));
+    lab.wait_until(TIMEOUT, "a", RUNS);
+}
+
+#[test]
+fn on_corosync_a_new_node_is_learnt_and_the_expected_votes_can_be_lowered() {
+    const TEST: &str = "on_corosync_a_new_node_is_learnt_and_the_expected_votes_can_be_lowered";
+    if !Path::new("/usr/sbin/corosync").exists() {
+        return eprintln!("skip {TEST}: no /usr/sbin/corosync");
+    }
+    if !can_run(TEST) {
+        return;
+    }
+    let lab = boot("on-corosync", 3, "tiny");
+    cluster::corosync(&lab, &NODES[..2]);
+    ["a", "b"].into_iter().for_each(|server| cluster::daemon(&lab, server, "cluster daemon --corosync"));
+    configure(&lab, 2, "a", "");
+    let started = lab.inside("a", STARTED);
+    edit(&lab, &["a", "b"], THIRD);
+    copy_files(&lab, "a", "c");
+    // Corosync's own tool does not tell the cluster daemons.
+    lab.inside("a", &format!("/usr/sbin/{RELOAD}"));
+    cluster::start_corosync(&lab, "c");
+    cluster::daemon(&lab, "c", "cluster daemon --corosync");
+    lab.wait_until(TIMEOUT, "b", "crm_mon -1 | grep -F 'Online: [ a b c ]'");
+    assert_eq!(lab.inside("a", STARTED), started);
+
+    ["b", "c"].into_iter().for_each(|server| lab.fault(&["kill", server]));
+    lab.wait_until(TIMEOUT, "a", &format!("! {RUNS}"));
+    let advised = advised_command(&lab, "a", "cluster-no-quorum", "1 of the 2 votes");
+    lab.inside("a", &format!("{advised} && corosync-quorumtool -e 1"));
+    lab.wait_until(TIMEOUT, "a", RUNS);
+}
+
+#[test]
 fn a_witness_votes_again_after_a_change_of_the_token() {
     if !can_run("a_witness_votes_again_after_a_change_of_the_token") {
         return;
@@ -210,8 +285,8 @@ fn a_witness_votes_again_after_a_change_of_the_token() {
     lab.inside("a", "lockstep cluster make-witness /dev/shared");
     edit(&lab, &["a", "b"], "s/token: .*/token: 1000/");
     lab.inside("a", RELOAD);
-    await_condition(&lab, "a", "cluster-witness-down", "make-witness --force");
-    lab.inside("a", "$(lockstep status | tr -s ' \\n' ' ' | grep -o 'lockstep cluster make-witness[^`]*')");
+    let advice = await_condition(&lab, "a", "cluster-witness-down", "make-witness --force");
+    lab.inside("a", &advice.command("lockstep cluster"));
     fails_over();
 }
 

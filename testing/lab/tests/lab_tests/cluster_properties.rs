@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use testing_lab::{can_run, cluster};
 
-use crate::cluster_waits::{DEVICE, TIMEOUT, await_condition, await_members, kill, restart, start};
+use crate::advice::await_condition;
+use crate::cluster_waits::{DEVICE, TIMEOUT, await_members, kill, restart, start};
 
 #[test]
 fn a_fence_agent_gets_as_long_as_the_timeout_allows() {

@@ -1,8 +1,10 @@
 //! Fencing through SBD. A file stands in for the watchdog, and `sbd watch` resets its lab server with reboot(2).
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use testing_lab::{SharedDisk, TestLab, can_run, cluster};
+
+use crate::advice::{advised_command, await_condition};
 
 const TIMEOUT: Duration = Duration::from_secs(90);
 
@@ -12,7 +14,7 @@ const NODES: [(&str, &str); 3] = [("a", "10.1.0.2"), ("b", "10.1.0.3"), ("c", "1
 const AGENT: &str = "#!/bin/sh
 case $1 in
 start) touch /run/db; date +%s%3N > /root/writes; setsid sh -c \"while sleep 0.2; do date +%s%3N; done\" >> /root/writes 2>&1 < /dev/null & ;;
-stop) test ! -e /run/stuck || exit 1; rm -f /run/db;;
+stop) test ! -e /run/stuck || exit 1; while test -e /run/slow; do sleep 0.2; done; rm -f /run/db;;
 monitor) test -e /run/db || exit 7;;
 esac";
 
@@ -52,6 +54,12 @@ fn start(lab: &TestLab, server: &str) {
 
 fn signal(lab: &TestLab, server: &str, signal: &str, daemon: &str) {
     lab.inside(server, &format!("kill -{signal} $(cat /run/{daemon}.pid)"));
+}
+
+/// Waits until both daemons have ended, and checks that the node was not reset.
+fn await_stop(lab: &TestLab, server: &str) {
+    lab.wait_until(TIMEOUT, server, "test ! -e /run/sbd.pid && ! kill -0 $(cat /run/cluster.pid)");
+    lab.inside(server, "test \"$(tail -c 1 /run/watchdog)\" = V");
 }
 
 fn configure(lab: &TestLab, statements: &str) {
@@ -118,12 +126,71 @@ fn diskless_a_node_is_reset_before_its_resources_move() {
         start(&lab, "b");
     }
     await_health(&lab);
-    for (server, _) in NODES {
-        lab.inside(server, "kill $(cat /run/sbd.pid /run/cluster.pid) < /dev/null &");
+}
+
+#[test]
+fn diskless_a_stop_of_the_whole_cluster_resets_no_node() {
+    if !can_run("diskless_a_stop_of_the_whole_cluster_resets_no_node") {
+        return;
     }
-    for (server, _) in NODES {
-        lab.wait_until(TIMEOUT, server, "test ! -e /run/sbd.pid && test \"$(tail -c 1 /run/watchdog)\" = V");
+    let lab = prepare("sbd-stop", 3, "SBD_WATCHDOG_TIMEOUT=4");
+    for is_slow in [false, true] {
+        NODES.iter().for_each(|(server, _)| start(&lab, server));
+        if !is_slow {
+            configure(&lab, "property stonith-watchdog-timeout=-1\nop_defaults timeout=120s");
+        }
+        await_health(&lab);
+        if is_slow {
+            lab.inside("b", "touch /run/slow");
+        }
+        for server in ["b", "a", "c"] {
+            lab.inside(server, "kill $(cat /run/sbd.pid /run/cluster.pid)");
+        }
+        ["a", "c"].into_iter().for_each(|server| await_stop(&lab, server));
+        if is_slow {
+            // Its stop goes on without quorum for longer than the watchdog's timeout.
+            lab.inside("b", &format!("{OUTLAST}; {RUNS} && test -e /run/sbd.pid && rm /run/slow"));
+        }
+        await_stop(&lab, "b");
+        lab.expect_status("b", RUNS, 1);
     }
+}
+
+#[test]
+fn diskless_an_upgrade_puts_no_node_at_risk_of_a_reset() {
+    if !can_run("diskless_an_upgrade_puts_no_node_at_risk_of_a_reset") {
+        return;
+    }
+    const UPGRADE: &str = "lockstep cluster upgrade";
+    let lab = prepare("sbd-upgrade", 3, "SBD_WATCHDOG_TIMEOUT=4");
+    ["a", "b"].into_iter().for_each(|server| start(&lab, server));
+    start_daemon(&lab, "c");
+    configure(&lab, "property stonith-watchdog-timeout=-1");
+    lab.wait_until(TIMEOUT, "b", RUNS);
+    await_reason(&lab, "a", "c has announced no armed watchdog");
+
+    // The daemon's temporary file becomes a full pipe. Writing to it then takes more than a fifth of the watchdog's
+    // timeout, but less than the 2 s that apply without a watchdog.
+    let slow_upgrade = format!(
+        "pipe=/run/lockstep/cluster-handover.new; mkfifo $pipe; exec 3<> $pipe
+         dd if=/dev/zero of=$pipe bs=4096 oflag=nonblock 2> /dev/null
+         {UPGRADE} 3<&- &
+         timeout 30 sh -c 'until ls -l /proc/$(cat /run/cluster.pid)/fd | grep -q handover; do sleep 0.02; done'
+         sleep 0.9; dd bs=64k count=1 of=/dev/null <&3; wait $!"
+    );
+    let refusal = lab.expect_status("a", &slow_upgrade, 1);
+    assert!(refusal.contains("took too long"), "{refusal}");
+    lab.wait_until(TIMEOUT, "a", UPGRADE);
+
+    signal(&lab, "c", "TERM", "cluster");
+    await_reason(&lab, "a", "c (nodeid 3) has left");
+    lab.wait_until(TIMEOUT, "a", &format!("{UPGRADE} 2>&1 | grep 'the other members need this node.s vote'"));
+    lab.inside("a", "test $(grep -c 'was upgraded' /var/log/cluster) = 1");
+    lab.wait_until(TIMEOUT, "c", "! kill -0 $(cat /run/cluster.pid)");
+    start_daemon(&lab, "c");
+    lab.wait_until(TIMEOUT, "a", UPGRADE);
+    lab.inside("b", &format!("{OUTLAST}; {RUNS} && test -e /run/watchdog"));
+    lab.inside("a", "test -e /run/watchdog");
 }
 
 #[test]
@@ -140,8 +207,9 @@ fn diskless_a_node_without_a_watchdog_never_counts_as_reset() {
     await_reason(&lab, "a", "b has announced no armed watchdog");
     await_reason(&lab, "a", "is shorter than the 4 s of c");
     signal(&lab, "b", "KILL", "cluster");
-    await_reason(&lab, "a", "b is not known to have had an armed watchdog");
-    lab.inside("a", &format!("{OUTLAST}; sleep 3; ! {RUNS} && lockstep cluster confirm-off b"));
+    let advice =
+        await_condition(&lab, "a", "cluster-watchdog-unusable", "b is not known to have had an armed");
+    lab.inside("a", &format!("{OUTLAST}; sleep 3; ! {RUNS} && {}", advice.command("lockstep cluster")));
     lab.wait_until(TIMEOUT, "a", RUNS);
     // A node that has left cleanly has released its watchdog, and the last one has no quorum.
     signal(&lab, "c", "TERM", "cluster");
@@ -181,7 +249,7 @@ fn disk_a_message_resets_the_lost_node_of_a_pair() {
     disk.add_to(&lab, "b", "/dev/sbd");
     let refusal = lab.expect_status("b", WATCH, 1);
     assert!(refusal.contains("this node was fenced by a"), "{refusal}");
-    lab.inside("b", &refusal.split('`').nth(1).unwrap().replace("DEVICE", "/dev/sbd"));
+    lab.inside("b", refusal.split('`').nth(1).unwrap());
     start(&lab, "b");
     await_health(&lab);
 
@@ -192,6 +260,45 @@ fn disk_a_message_resets_the_lost_node_of_a_pair() {
     lab.inside("b", RUNS);
     lab.fault(&["link-down", "b"]);
     ["a", "b"].into_iter().for_each(|server| lab.wait_until(TIMEOUT, server, WAS_RESET));
+}
+
+#[test]
+fn disk_a_node_counts_as_fenced_only_after_msgwait() {
+    if !can_run("disk_a_node_counts_as_fenced_only_after_msgwait") {
+        return;
+    }
+    const MSGWAIT: Duration = Duration::from_secs(20);
+    let lab = prepare("sbd-msgwait", 2, "SBD_DEVICE=/dev/sbd");
+    let disk = SharedDisk::attach(&lab, &["a", "b"], "/dev/sbd");
+    lab.inside("a", "sbd -d /dev/sbd -1 4 -2 0 -4 2 create");
+    start(&lab, "a");
+    await_reason(&lab, "a", "msgwait (2 s) must be longer than the watchdog");
+    let began = Instant::now();
+    lab.inside("a", "sbd -d /dev/sbd message a test");
+    assert!((Duration::from_secs(2)..MSGWAIT).contains(&began.elapsed()));
+    lab.inside("a", "kill $(cat /run/sbd.pid /run/cluster.pid)");
+    await_stop(&lab, "a");
+
+    lab.inside("a", &format!("sbd -d /dev/sbd -1 4 -2 0 -4 {} create", MSGWAIT.as_secs()));
+    ["a", "b"].into_iter().for_each(|server| start(&lab, server));
+    configure(&lab, "primitive pill stonith:external/sbd");
+    await_health(&lab);
+    let began = Instant::now();
+    lab.fault(&["link-down", "b"]);
+    assert_takeover(&lab);
+    assert!(began.elapsed() >= MSGWAIT, "{:?}", began.elapsed());
+
+    // A message that was delivered, but not waited for, is no fencing.
+    lab.fault(&["link-up", "b"]);
+    disk.add_to(&lab, "b", "/dev/sbd");
+    start(&lab, "b");
+    lab.wait_until(TIMEOUT, "b", RUNS);
+    lab.wait_until(TIMEOUT, "a", "crm -w configure property stonith-timeout=3s");
+    lab.fault(&["link-down", "b"]);
+    let advised = advised_command(&lab, "a", "cluster-fencing-failed", "failed for b");
+    lab.wait_until(TIMEOUT, "b", WAS_RESET);
+    lab.inside("a", &format!("! {RUNS} && {advised}"));
+    lab.wait_until(TIMEOUT, "a", RUNS);
 }
 
 #[test]

@@ -1,11 +1,13 @@
 //! Every key of corosync.conf that is classed as implemented changes what a daemon does.
 
 use std::collections::BTreeSet;
+use std::process::Command;
 
 use cluster_conf::COROSYNC_KEYS;
 use testing_lab::{TestLab, can_run, cluster};
 
-use crate::cluster_waits::{TIMEOUT, kill};
+use crate::advice::await_condition;
+use crate::cluster_waits::{DEVICE, RUNS, TIMEOUT, await_members, kill, restart, start};
 
 /// Only the first node runs, and has half of the votes. There is no key file.
 const BASE: &str = "totem {\ncluster_name: lab\ntoken: 100\ntoken_coefficient: 0\n}\nnodelist {
@@ -45,14 +47,14 @@ const ROWS: &[(&str, &str, &str, &str)] = &[
 /// The keys that need several running nodes, or a privilege that a lab may lack, with the tests that show them.
 const ELSEWHERE: &[(&str, &str)] = &[
     ("totem.consensus", "a_peer_that_proposes_a_view_without_this_node_is_given_up_after_consensus"),
-    ("quorum.two_node", "two_node_lets_wait_for_all_be_turned_off_in_a_pair"),
+    ("quorum.two_node", "the_value_of_two_node_decides_whether_one_of_two_has_quorum"),
     (
         "quorum.last_man_standing",
         "the_last_node_standing_goes_on_and_is_fenced_by_a_majority_that_restarts_without_it",
     ),
     ("quorum.device.net.host", "a_witness_votes_again_after_a_change_of_the_token"),
     ("quorum.device.disk.device", "a_witness_votes_again_after_a_change_of_the_token"),
-    ("system.sched_rr", "only_the_calling_thread_gets_the_priority"),
+    ("system.sched_rr", "the_value_of_sched_rr_decides_which_threads_run_in_real_time"),
 ];
 
 fn rows() -> Vec<[String; 4]> {
@@ -98,5 +100,86 @@ fn the_value_of_each_key_changes_the_outcome() {
     };
     for [key, before, change, command] in rows() {
         assert_ne!(succeeds(&before, &command), succeeds(&format!("{before}\n{change}"), &command), "{key}");
+    }
+}
+
+#[test]
+fn the_value_of_two_node_decides_whether_one_of_two_has_quorum() {
+    if !can_run("the_value_of_two_node_decides_whether_one_of_two_has_quorum") {
+        return;
+    }
+    let lab = start("two-node", 2, "a", DEVICE);
+    let edit =
+        |server, script: &str| lab.inside(server, &format!("sed -i '{script}' /etc/corosync/corosync.conf"));
+    for (value, is_on) in [(0, false), (1, true)] {
+        for server in ["a", "b"] {
+            edit(server, &format!("/wait_for_all/d; s/two_node: ./two_node: {value}/"));
+        }
+        lab.wait_until(TIMEOUT, "a", "corosync-cfgtool -R && touch /run/broken");
+        assert_eq!(lab.inside("a", QUORATE).contains("2Node Quorate WaitForAll"), is_on);
+        kill(&lab, "b");
+        await_condition(&lab, "a", "cluster-fencing-failed", "failed for b");
+        let shown = lab.expect_status("a", QUORATE, if is_on { 0 } else { 2 });
+        assert_eq!(shown.contains("Quorum:           1"), is_on, "{shown}");
+        assert_eq!(lab.inside("a", "crm_mon -1").contains("partition with quorum"), is_on);
+
+        // Only `two_node` lets a node that starts alone fence its peer.
+        edit("a", r"s/two_node: ./&\nwait_for_all: 0/");
+        lab.inside("a", "rm /run/broken");
+        restart(&lab, "a");
+        if is_on {
+            lab.wait_until(TIMEOUT, "a", &format!("{RUNS} && test -e /run/asked"));
+        } else {
+            await_condition(&lab, "a", "cluster-no-quorum", "");
+            lab.inside("a", &format!("sleep 5; ! {RUNS} && ! test -e /run/asked"));
+            cluster::daemon(&lab, "b", "cluster daemon");
+            await_members(&lab, "a", 2);
+        }
+    }
+}
+
+/// A lab server has no real-time budget, so this node runs in namespaces of the test's own. It prints its number of
+/// real-time threads, first alone and then beside `sbd watch`.
+const REAL_TIME_NODE: &str = r#"set -e; ip link set lo up; hostname a
+    for directory in /run /var /etc; do mount -t tmpfs none $directory; done
+    mkdir /etc/corosync; touch /run/watchdog
+    printf 'totem {\ncluster_name: lab\ntoken: 1000\n}\nsystem {\nsched_rr: %s\n}\n' "$2" > /etc/corosync/corosync.conf
+    printf 'nodelist {\nnode {\nring0_addr: 127.0.0.1\nname: a\nnodeid: 1\n}\n}\n' >> /etc/corosync/corosync.conf
+    "$1" cluster daemon >&2 &
+    until "$1" corosync-quorumtool -s > /dev/null 2>&1; do sleep 0.1; done
+    count() { ps -Lo cls= -p $! | grep -c RR || true; }
+    count
+    "$1" sbd -R -w /run/watchdog watch
+    sleep 2; count"#;
+
+#[test]
+fn the_value_of_sched_rr_decides_which_threads_run_in_real_time() {
+    const TEST: &str = "the_value_of_sched_rr_decides_which_threads_run_in_real_time";
+    if !can_run(TEST) {
+        return;
+    }
+    if !Command::new("chrt").args(["--rr", "10", "true"]).status().is_ok_and(|status| status.success()) {
+        return eprintln!("skip {TEST}: real-time priority is not allowed");
+    }
+    for (value, counts) in [("yes", "1\n2\n"), ("no", "0\n0\n")] {
+        let output = Command::new("timeout")
+            .args([
+                "--signal=KILL",
+                "60",
+                "unshare",
+                "--mount",
+                "--net",
+                "--uts",
+                "--pid",
+                "--mount-proc",
+                "--kill-child",
+            ])
+            .args(["sh", "-c", REAL_TIME_NODE, "sh"])
+            .arg(testing_lab::program())
+            .arg(value)
+            .output()
+            .unwrap();
+        let errors = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(String::from_utf8_lossy(&output.stdout), counts, "sched_rr: {value}\n{errors}");
     }
 }

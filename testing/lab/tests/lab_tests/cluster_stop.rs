@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use testing_lab::{TestLab, can_run, cluster};
 
-use crate::cluster_waits::advised_command;
+use crate::advice::advised_command;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -17,7 +17,7 @@ const SERVICE: &str = "ocf:lockstep:anything params binfile=/bin/sleep cmdline_o
 
 const MOUNT: &str = "mount -t gfs2 /dev/shared /shared";
 
-fn can_run_systemd(test: &str) -> bool {
+pub fn can_run_systemd(test: &str) -> bool {
     if !Path::new("/lib/systemd/systemd").exists() {
         eprintln!("skip {test}: no /lib/systemd/systemd");
         return false;

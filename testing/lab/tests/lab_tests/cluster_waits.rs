@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use testing_lab::{TestLab, can_run, cluster};
 
+use crate::advice::{advised_command, await_condition};
+
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub const NODES: [(&str, &str); 3] = [("a", "10.1.0.2"), ("b", "10.1.0.3"), ("c", "10.1.0.4")];
@@ -17,14 +19,25 @@ const FENCE_AGENT: &str =
 
 pub const DEVICE: &str = "primitive power stonith:fence_test params pcmk_host_list='a b c'";
 
+pub const LOCK_MANAGER: &str = "primitive dlm ocf:pacemaker:controld\nclone dlms dlm";
+
 pub const RUNS: &str = "test -e /run/db";
 
 const DAEMON: &str = "-f '[c]luster daemon'";
 
-/// Starts `size` nodes, each with a small /var/lib of its own. The resource `db` runs on `home`.
+/// Starts `size` nodes without systemd. The resource `db` runs on `home`.
 pub fn start(name: &str, size: usize, home: &str, configuration: &str) -> TestLab {
-    let (lab, nodes) = (TestLab::pair(name), &NODES[..size]);
-    nodes[2..].iter().for_each(|(server, _)| lab.boot(server, &["net"]));
+    let lab = boot(name, size, "tiny");
+    NODES[..size].iter().for_each(|(server, _)| cluster::daemon(&lab, server, "cluster daemon"));
+    configure(&lab, size, home, configuration);
+    lab
+}
+
+/// Boots `size` servers, each with a small /var/lib of its own, the cluster's files and the agents.
+pub fn boot(name: &str, size: usize, init: &str) -> TestLab {
+    let (lab, nodes) = (TestLab::new(name), &NODES[..size]);
+    lab.nova(&["network-create", "net", "10.1.0.0/24"]);
+    nodes.iter().for_each(|(server, _)| lab.boot_with("This system", init, server, &["net"]));
     cluster::configure_with_witness(&lab, nodes, None);
     for (server, _) in nodes {
         let prepare = format!(
@@ -34,15 +47,18 @@ pub fn start(name: &str, size: usize, home: &str, configuration: &str) -> TestLa
         );
         lab.inside(server, &prepare);
     }
-    nodes.iter().for_each(|(server, _)| cluster::daemon(&lab, server, "cluster daemon"));
-    await_members(&lab, "a", size);
+    lab
+}
+
+/// Waits for `size` members, and has `db` run on `home`.
+pub fn configure(lab: &TestLab, size: usize, home: &str, configuration: &str) {
+    await_members(lab, "a", size);
     let configure = format!(
         "crm configure <<END\nprimitive db ocf:test:db op monitor interval=200ms\nlocation home db 100: {home}
          property dc-deadtime=1s\n{configuration}\nEND"
     );
     lab.wait_until(TIMEOUT, "a", &configure);
     lab.wait_until(TIMEOUT, home, RUNS);
-    lab
 }
 
 pub fn await_members(lab: &TestLab, server: &str, count: usize) {
@@ -67,18 +83,7 @@ pub fn restart(lab: &TestLab, server: &str) {
     cluster::daemon(lab, server, "cluster daemon");
 }
 
-/// Waits for a condition with this reason, and returns what the status advises.
-pub fn await_condition(lab: &TestLab, server: &str, code: &str, reason: &str) -> String {
-    let text = "lockstep status | tr -s ' \\n' ' '";
-    lab.wait_until(TIMEOUT, server, &format!("{text} | grep -q 'why: [^[]*{reason}[^[]*.{code}'"));
-    lab.inside(server, text).split_once(&format!("[{code}]")).unwrap().1.to_owned()
-}
-
-pub fn advised_command(lab: &TestLab, server: &str, code: &str, reason: &str) -> String {
-    await_condition(lab, server, code, reason).split('`').nth(1).unwrap().to_owned()
-}
-
-fn recovers(lab: &TestLab, server: &str) {
+pub fn recovers(lab: &TestLab, server: &str) {
     lab.inside(server, "rm /run/db");
     lab.wait_until(TIMEOUT, server, RUNS);
 }
@@ -125,11 +130,13 @@ fn without_wait_for_all_one_of_two_starts_once_it_has_fenced_the_other() {
         "a",
         "sed -i 's/two_node: 1/&\\n  wait_for_all: 0/' /etc/corosync/corosync.conf; touch /run/broken",
     );
-    restart(&lab, "a");
-    await_condition(&lab, "a", "cluster-fencing-failed", "failed for b");
-    lab.inside("a", &format!("! {RUNS} && corosync-quorumtool -s && crm_mon -1 | grep 'with quorum'"));
-    lab.inside("a", "rm /run/broken");
-    lab.wait_until(TIMEOUT, "a", RUNS);
+    for is_repaired in [false, true] {
+        restart(&lab, "a");
+        let advised = advised_command(&lab, "a", "cluster-fencing-failed", "failed for b");
+        lab.inside("a", &format!("! {RUNS} && corosync-quorumtool -s && crm_mon -1 | grep 'with quorum'"));
+        lab.inside("a", if is_repaired { "rm /run/broken" } else { &advised });
+        lab.wait_until(TIMEOUT, "a", RUNS);
+    }
 
     lab.inside("b", "rm /etc/corosync/authkey && lockstep cluster keygen");
     cluster::daemon(&lab, "b", "cluster daemon");
@@ -173,16 +180,24 @@ fn without_being_heard_a_majority_that_starts_does_not_write_beside_a_sole_node(
         return;
     }
     let lab = start("deaf", 3, "c", "property stonith-enabled=false");
-    ["a", "b"].iter().for_each(|server| kill(&lab, server));
-    await_members(&lab, "c", 1);
-    lab.inside("c", "lockstep cluster confirm-off a b && iptables -A INPUT -p udp -j DROP");
-    lab.wait_until(TIMEOUT, "c", &format!("corosync-quorumtool -s && {RUNS}"));
-    ["a", "b"].iter().for_each(|server| cluster::daemon(&lab, server, "cluster daemon"));
-    await_members(&lab, "a", 2);
-    await_condition(&lab, "a", "cluster-no-quorum", "c may still be writing");
+    let provoke = || {
+        ["a", "b"].iter().for_each(|server| kill(&lab, server));
+        await_members(&lab, "c", 1);
+        lab.inside("c", "lockstep cluster confirm-off a b && iptables -A INPUT -p udp -j DROP");
+        lab.wait_until(TIMEOUT, "c", &format!("corosync-quorumtool -s && {RUNS}"));
+        ["a", "b"].iter().for_each(|server| cluster::daemon(&lab, server, "cluster daemon"));
+        await_members(&lab, "a", 2);
+        advised_command(&lab, "a", "cluster-no-quorum", "c may still be writing")
+    };
+    assert!(lab.expect_status("a", &provoke(), 1).contains("is not powered off"));
     lab.expect_status("a", "sleep 2; corosync-quorumtool -s", 2);
     lab.inside("c", "iptables -D INPUT -p udp -j DROP");
     lab.wait_until(TIMEOUT, "a", "corosync-quorumtool -s && crm_mon -1 | grep -F 'Online: [ a b c ]'");
+
+    let advised = provoke();
+    kill(&lab, "c");
+    lab.inside("a", &advised);
+    lab.wait_until(TIMEOUT, "a", "corosync-quorumtool -s && crm_mon -1 | grep 'db.*Started [ab]'");
 }
 
 #[test]
@@ -215,11 +230,12 @@ fn a_node_that_cannot_save_holds_up_only_a_takeover_without_fencing() {
         |minutes: u32| format!("timeout 20 crm configure property cluster-recheck-interval={minutes}min");
     lab.inside("b", "! cat /dev/zero > /var/lib/filler");
     lab.inside("a", &change(5));
-    await_condition(&lab, "b", "cluster-state-unsaved", "cib.xml: No space");
+    let check = advised_command(&lab, "b", "cluster-state-unsaved", "cib.xml: No space");
+    assert!(lab.inside("b", &check).contains("100% /var/lib"));
     kill(&lab, "c");
     await_members(&lab, "a", 2);
     recovers(&lab, "a");
-    lab.inside("b", "rm /var/lib/filler");
+    assert!(!lab.inside("b", &format!("rm /var/lib/filler && {check}")).contains("100%"));
     lab.wait_until(
         TIMEOUT,
         "b",
@@ -231,8 +247,10 @@ fn a_node_that_cannot_save_holds_up_only_a_takeover_without_fencing() {
     await_members(&lab, "a", 3);
     recovers(&lab, "a");
     kill(&lab, "c");
-    await_condition(&lab, "a", "cluster-waiting-for-node", "b has not saved");
-    lab.inside("b", &advised_command(&lab, "b", "cluster-no-quorum", "cannot save the membership"));
+    let advice = await_condition(&lab, "a", "cluster-waiting-for-node", "b has not saved");
+    let advised = advised_command(&lab, "b", "cluster-no-quorum", "cannot save the membership");
+    assert_eq!(advice.command("lockstep cluster"), advised);
+    lab.inside("b", &advised);
     recovers(&lab, "a");
 
     lab.inside("a", "mount -o remount,ro /var/lib");
@@ -250,55 +268,25 @@ fn a_member_with_a_filtered_port_is_excluded_until_it_opens() {
             |action: &str| lab.inside(sick, &format!("iptables {action} INPUT -p tcp --dport 5405 -j DROP"));
         filter("-A");
         await_members(&lab, "c", 2);
-        lab.inside("c", &format!("! corosync-quorumtool -l | grep '1 {sick}'"));
-        await_condition(&lab, "a", "cluster-node-unconnected", &format!("no TCP connection to {sick}"));
+        let advice =
+            await_condition(&lab, "a", "cluster-node-unconnected", &format!("no TCP connection to {sick}"));
+        let is_listed = format!("{} | grep '1 {sick}'", advice.command("corosync-quorumtool"));
+        lab.expect_status("c", &is_listed, 1);
         recovers(&lab, "c");
         restart(&lab, sick);
         await_condition(&lab, sick, "cluster-node-unconnected", &format!("no TCP connection to {sick}"));
         lab.inside(sick, "! grep 'members=.* c' /var/log/cluster");
         filter("-D");
-        lab.wait_until(TIMEOUT, "c", "crm_mon -1 | grep -F 'Online: [ a b c ]'");
+        lab.wait_until(TIMEOUT, "c", &format!("{is_listed} && crm_mon -1 | grep -F 'Online: [ a b c ]'"));
     }
 }
 
 #[test]
-fn a_member_of_a_pair_with_a_filtered_port_is_fenced_or_restarted_and_then_kept_out() {
-    if !can_run("a_member_of_a_pair_with_a_filtered_port_is_fenced_or_restarted_and_then_kept_out") {
+fn a_member_whose_lock_manager_is_filtered_gives_up_its_join_or_is_fenced() {
+    if !can_run("a_member_whose_lock_manager_is_filtered_gives_up_its_join_or_is_fenced") {
         return;
     }
-    let lab = start("sick-pair", 2, "b", DEVICE);
-    let filter = |action: &str| {
-        lab.inside("b", &format!("iptables {action} INPUT ! -i lo -p tcp --dport 5405 -j DROP"))
-    };
-    for is_fenced in [true, false] {
-        lab.inside("a", &format!("crm configure property stonith-enabled={is_fenced}; rm -f /run/asked"));
-        filter("-A");
-        let advice = await_condition(&lab, "a", "cluster-node-unconnected", "no TCP connection to b");
-        if is_fenced {
-            lab.wait_until(TIMEOUT, "a", "test -e /run/asked");
-            kill(&lab, "b");
-        } else {
-            assert!(advice.contains("run `systemctl restart corosync` there"), "{advice}");
-            stop(&lab, "b");
-        }
-        lab.wait_until(TIMEOUT, "a", RUNS);
-        lab.inside("a", "rm -f /run/asked");
-        cluster::daemon(&lab, "b", "cluster daemon");
-        lab.wait_until(TIMEOUT, "a", "corosync-cfgtool -sb | grep '= n3'");
-        await_condition(&lab, "a", "cluster-node-unconnected", "no TCP connection to b");
-        recovers(&lab, "a");
-        lab.inside("a", "! test -e /run/asked");
-        filter("-D");
-        lab.wait_until(TIMEOUT, "b", RUNS);
-    }
-}
-
-#[test]
-fn a_member_whose_lock_manager_is_filtered_gives_up_its_join() {
-    if !can_run("a_member_whose_lock_manager_is_filtered_gives_up_its_join") {
-        return;
-    }
-    let lab = start("filtered-locks", 3, "a", "primitive dlm ocf:pacemaker:controld\nclone dlms dlm");
+    let lab = start("filtered-locks", 3, "a", &format!("{DEVICE}\n{LOCK_MANAGER}"));
     for server in ["a", "b"] {
         lab.wait_until(TIMEOUT, server, "dlm_tool join space");
     }
@@ -324,6 +312,15 @@ fn a_member_whose_lock_manager_is_filtered_gives_up_its_join() {
     filter("-D");
     lab.wait_until(TIMEOUT, "c", "dlm_tool join space");
     lab.wait_until(TIMEOUT, "a", &runs_with("1 2 3"));
+
+    // A node that has joined may hold locks, so it cannot give up.
+    lab.inside("c", "iptables -A INPUT -p tcp -m multiport --ports 21064 -j DROP");
+    lab.inside("b", "dlm_tool leave space");
+    let advice = await_condition(&lab, "a", "cluster-node-unconnected", "lock manager of c, on port 21064");
+    lab.inside("a", &advised_command(&lab, "a", "lockspace-recovering", "no locks are granted"));
+    lab.inside("a", &advice.command("stonith_admin"));
+    kill(&lab, "c");
+    lab.wait_until(TIMEOUT, "a", &runs_with("1"));
 }
 
 #[test]
@@ -340,9 +337,25 @@ fn a_member_with_a_foreign_certificate_is_excluded_until_it_has_the_right_one() 
     };
     [("b", "own"), ("c", "own"), ("a", "other")].into_iter().for_each(|(server, by)| install(server, by));
     restart(&lab, "a");
-    await_condition(&lab, "a", "cluster-node-unconnected", "no TCP connection to b");
+    let check = advised_command(&lab, "a", "cluster-node-unconnected", "no TCP connection to b");
+    let trusted = |server| lab.inside(server, &format!("{check} | grep ^trusted:"));
+    assert_ne!(trusted("a"), trusted("b"));
     await_members(&lab, "c", 2);
     recovers(&lab, "c");
     install("a", "own");
+    assert_eq!(trusted("a"), trusted("b"));
     lab.wait_until(TIMEOUT, "c", "crm_mon -1 | grep -F 'Online: [ a b c ]'");
+}
+
+#[test]
+fn a_member_with_a_lockspace_stops_after_the_advised_command() {
+    if !can_run("a_member_with_a_lockspace_stops_after_the_advised_command") {
+        return;
+    }
+    let lab = start("leaving", 2, "a", LOCK_MANAGER);
+    lab.wait_until(TIMEOUT, "b", "dlm_tool join space");
+    lab.inside("b", &format!("pkill {DAEMON}"));
+    lab.inside("b", &advised_command(&lab, "b", "cluster-stop-waiting", "in use: lockspace space"));
+    lab.wait_until(TIMEOUT, "b", &format!("! pgrep {DAEMON}"));
+    await_condition(&lab, "a", "cluster-node-down", "b .nodeid 2. has left");
 }

@@ -1,11 +1,14 @@
 //! Tests that boot lab servers. They need root.
 
+mod advice;
 mod cib;
 mod cluster;
 mod cluster_alerts;
 mod cluster_changes;
+mod cluster_hung_disk;
 mod cluster_properties;
 mod cluster_sbd;
+mod cluster_services;
 mod cluster_settings;
 mod cluster_stop;
 mod cluster_waits;
