@@ -74,13 +74,17 @@ pub struct Daemon {
 
 type Work = fn(&Daemon);
 
-/// The threads that end when the shutdown flag is set.
-const THREADS: [(&str, Work); 12] = [
+/// The threads that pass the write lease on. They end soon after the shutdown flag is set.
+const LEASE_THREADS: [(&str, Work); 2] = [
+    ("sbd", |it| it.node.report_to_sbd(|| it.resources.is_stopping(), &it.shutdown)),
+    ("drbd-lease", |it| drbd_lease::renew(&it.node, &it.shutdown)),
+];
+
+/// The other threads that end then, which may take longer than a watchdog waits.
+const THREADS: [(&str, Work); 10] = [
     ("fencer", |it| it.node.fence_lost(&it.shutdown)),
     ("views", |it| it.node.persist_views(it.view_store(), &it.shutdown)),
     ("connections", |it| it.node.watch_connections(|| it.dlm.stuck_peers(), &it.shutdown)),
-    ("sbd", |it| it.node.report_to_sbd(|| it.resources.is_stopping(), &it.shutdown)),
-    ("drbd-lease", |it| drbd_lease::renew(&it.node, &it.shutdown)),
     ("listeners", |it| it.listeners.serve(&it.node, &it.resources, &it.dlm, &it.shutdown)),
     ("tls-mode", |it| it.channels.follow_mode(&it.shutdown)),
     ("guard", |it| it.resources.guard(&it.shutdown)),
@@ -153,16 +157,19 @@ impl Daemon {
             threads::spawn_joinable(name, move || work(&daemon))
         };
         DETACHED_THREADS.into_iter().for_each(|thread| drop(start(thread)));
-        let running = THREADS.map(start);
+        let (leasing, running) = (LEASE_THREADS.map(start), THREADS.map(start));
         if self.node.settings().is_real_time {
             self.host.raise_priority();
         }
         let ran = self.node.run(self.mode, &self.shutdown);
 
         self.shutdown.set();
+        leasing.into_iter().for_each(threads::JoinHandle::join);
+        if let Ok(Some(farewell)) = &ran {
+            self.node.release(farewell, self.resources.has_active_resources());
+        }
         running.into_iter().for_each(threads::JoinHandle::join);
-        ran?.iter().for_each(|farewell| self.node.release(farewell, self.resources.has_active_resources()));
-        Ok(())
+        ran.map(drop)
     }
 
     /// Moves the resources away, and then makes [`run`](Self::run) leave the cluster.

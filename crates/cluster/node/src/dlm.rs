@@ -442,6 +442,7 @@ impl State {
     /// Drops the DLM session and the connections with a node that has left or restarted.
     fn remove_node(&mut self, node: NodeId) {
         self.manager.remove_node(node);
+        self.reachability.clear(node);
         self.close_connections(node);
     }
 

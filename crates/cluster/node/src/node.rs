@@ -122,8 +122,8 @@ struct State {
     eviction_count: u64,
     /// The number of evictions after which the resources have been stopped.
     handled_evictions: u64,
-    /// The CIB has a resource of `ocf:lockstep:drbd`.
-    manages_mirrors: bool,
+    /// The number of evictions after which no mirror can write that another node may have taken over.
+    harmless_evictions: u64,
     /// When each node last joined, left, was lost and was fenced.
     times: BTreeMap<u32, NodeTimes>,
     /// Heartbeats that wait to be broadcast through Corosync.
@@ -187,7 +187,7 @@ impl Node {
             pending_lease: None,
             eviction_count: 0,
             handled_evictions: 0,
-            manages_mirrors: false,
+            harmless_evictions: 0,
             times: BTreeMap::new(),
             corosync_outbox: Vec::new(),
             unfenced: BTreeSet::new(),
@@ -272,13 +272,19 @@ impl Node {
         Some(self.state().write_lease.until.0).filter(|until| *until != 0)
     }
 
-    /// The same for DRBD. Until an evicted node has demoted the mirrors that others may have taken over, it has expired.
+    /// The same for DRBD. After an eviction it counts as expired until [`resume_drbd_lease`](Self::resume_drbd_lease).
     pub fn drbd_lease_deadline_ns(&self) -> Option<u64> {
         let state = self.state();
-        let is_withheld = state.manages_mirrors && state.eviction_count != state.handled_evictions;
+        let is_withheld = state.eviction_count != state.harmless_evictions;
         Some(state.write_lease.until.0)
             .filter(|until| *until != 0)
             .map(|until| if is_withheld { 1 } else { until })
+    }
+
+    /// Records that the mirrors which were promoted before this many evictions fail their I/O, or have been demoted.
+    pub fn resume_drbd_lease(&self, evictions: u64) {
+        let mut state = self.state();
+        state.harmless_evictions = evictions.max(state.harmless_evictions);
     }
 
     /// Records that the resources have been stopped after this many evictions.

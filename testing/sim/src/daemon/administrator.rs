@@ -110,13 +110,11 @@ fn follow_advice(world: &mut World, at: usize) {
                     }
                     tell(world, at, Request::CleanUp { resource: Some(name.clone()), node: None });
                 }
-                ["systemctl", verb @ ("restart" | "stop"), "corosync"] => {
+                ["systemctl", "restart", "corosync"] if code == "cluster-node-unconnected" => {
                     announce(world);
                     let sick = machine_named(&item);
                     stop_daemon(world, sick);
-                    if verb == "restart" {
-                        world.boot_after(0, sick);
-                    }
+                    world.boot_after(0, sick);
                 }
                 _ => continue,
             }

@@ -23,6 +23,8 @@ struct Instance {
     /// From the beginning of its promotion to the end of its demotion.
     is_promoted: bool,
 
+    /// It was told that its node halts, so it fails all I/O.
+    has_given_up: bool,
     is_broken: bool,
     resists_stop: bool,
 }
@@ -51,7 +53,9 @@ fn may_write(rack: &Rack, at: usize) -> bool {
 impl State {
     fn check_mirrors(&mut self, rack: &Rack) -> Result<(), String> {
         let writers = Vec::from_iter(
-            self.of(MIRROR).filter(|(at, own)| own.is_promoted && may_write(rack, *at)).map(|(at, _)| at),
+            self.of(MIRROR)
+                .filter(|(at, own)| own.is_promoted && !own.has_given_up && may_write(rack, *at))
+                .map(|(at, _)| at),
         );
         if writers.len() > 1 {
             Err(format!("the mirror is promoted and may write on {writers:?}"))
@@ -125,7 +129,10 @@ impl Services {
         };
         let outages = [
             (is_missing(DATABASE, &|_, own| !own.is_broken), "the database does not run"),
-            (is_missing(MIRROR, &|at, own| own.is_promoted && may_write(rack, at)), "no mirror may write"),
+            (
+                is_missing(MIRROR, &|at, own| own.is_promoted && !own.has_given_up && may_write(rack, at)),
+                "no mirror may write",
+            ),
             (lacks(&|at| rack.has_lock_manager(at)), "a lock manager does not run"),
             (
                 locks_since_ns.is_some_and(|since| lacks(&|at| self.lock_users.was_granted_since(at, since))),
@@ -168,6 +175,7 @@ impl Services {
             (action, Some(instance)) => {
                 instance.is_ready |= action == "start";
                 instance.is_promoted &= action != "demote";
+                instance.has_given_up &= instance.is_promoted;
                 if action == "stop" {
                     state.instances.remove(&key);
                 }
@@ -202,7 +210,14 @@ impl Agents for Services {
         }
         let longest = if action == "monitor" || rack.draw(0, 10) > 0 { 50 * MS } else { 2000 * MS };
         threads::sleep(Duration::from_nanos(rack.draw(MS, longest)));
-        let recorded = self.state.with(|state| self.end(state, (id.to_owned(), at), action));
+        let recorded = self.state.with(|state| {
+            let key = (id.to_owned(), at);
+            state
+                .instances
+                .entry(key.clone())
+                .and_modify(|own| own.has_given_up |= call.meta.contains_key("notify_is_halt"));
+            self.end(state, key, action)
+        });
         let exit_code = match id {
             LOCK_MANAGER => Self::run_controld(rack, at, action),
             FILE_SYSTEM => self.lock_users.run_agent(rack, at, action, call.timeout),

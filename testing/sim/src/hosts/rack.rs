@@ -96,7 +96,8 @@ pub struct Rack {
 
 /// The receiver fails if `process` is killed first.
 fn start<T: 'static>(process: Process, name: &str, work: impl FnOnce() -> T + 'static) -> Receiver<T> {
-    let (done, result) = channel();
+    // A task starts with at most 1 KiB of captures.
+    let ((done, result), work) = (channel(), Box::new(work));
     spawn_in(process, name, move || drop(done.send(work())));
     result
 }

@@ -58,6 +58,11 @@ impl DlmService {
         }
         let overdue: Vec<NodeId> = peers.tick(&unconnected, RETRY_INTERVAL);
         let (to_probe, timeout_s): (Vec<NodeId>, u64) = (peers.nodes_to_probe(), peers.timeout().as_secs());
+        // Without a write lease nothing else would notice that a rejected member's port has been opened.
+        let is_unconnected = |node: &NodeId| state.connections.values().all(|(peer, _)| peer != node);
+        let rejected =
+            state.reachability.rejected().into_iter().filter(|node| !is_on_corosync && is_member(node));
+        let to_probe = Vec::from_iter(rejected.filter(is_unconnected).chain(to_probe));
         to_probe.into_iter().for_each(|node| self.connect(state, node));
         for node in overdue {
             let tls_failure: Option<String> =

@@ -60,9 +60,10 @@ impl Exclusions {
         self.applicants.retain(|node, _| is_configured(*node));
     }
 
-    /// The member to fence, because it can be neither reached nor excluded. The coordinator has the first turn.
+    /// The member to fence, because it can be neither reached nor excluded. The members take turns, the coordinator first.
     fn victim(&self, members: &[NodeId]) -> Option<NodeId> {
-        let due = FAILURES_UNTIL_EXCLUSION * if members.first() == Some(&self.me) { 1 } else { 3 };
+        let rank = members.iter().position(|node| *node == self.me)? as u32;
+        let due = FAILURES_UNTIL_EXCLUSION * (1 + 2 * rank);
         let sick: Vec<_> =
             members.iter().filter_map(|node| Some((*node, self.failures.get(node)?.0))).collect();
         let [(node, count)] = sick[..] else { return None };

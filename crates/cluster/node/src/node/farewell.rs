@@ -65,15 +65,15 @@ impl Node {
             && !state.backend.waits_for_fencing()
             && state.backend.rule().is_quorum(farewell.uninformed.iter().copied().chain([WITNESS]));
         drop(state);
+        if !keeps_watchdog {
+            self.host.call_sbd(Request::Release(me.incarnation));
+        }
         if keeps_lease {
             tracing::warn!(
                 "the other nodes may not have heard that this one has left, so DRBD does not write here; start the cluster daemon again"
             );
         } else if was_leased {
             (0..DRBD_ATTEMPTS).any(|_| self.host.permit_drbd(None));
-        }
-        if !keeps_watchdog {
-            self.host.call_sbd(Request::Release(me.incarnation));
         }
     }
 }

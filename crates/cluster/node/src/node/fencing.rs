@@ -22,7 +22,7 @@ use std::time::Duration;
 use cluster_api::fencing::{Action, Order};
 use cluster_conf::Methods;
 use cluster_format::{Member, NodeId, ViewId};
-use cluster_model::{ClusterOptions, Configuration, Primitive};
+use cluster_model::{ClusterOptions, Configuration};
 use serde::{Deserialize, Serialize};
 
 use super::absences::UNKNOWN_INCARNATION;
@@ -113,11 +113,9 @@ impl Node {
     /// Applies the fence devices, and the cluster properties that affect fencing.
     pub fn configure(&self, configuration: &Configuration) {
         let devices = Arc::new(Devices::of(configuration, self.host.clone()));
-        let is_mirror =
-            |own: &Primitive| own.agent.name == "drbd" && own.agent.provider.as_deref() == Some("lockstep");
         let mut state = self.state();
         state.options = configuration.options.clone();
-        state.manages_mirrors = configuration.primitives().any(is_mirror);
+
         let before = std::mem::replace(&mut state.fencing.devices, Arc::clone(&devices));
         drop(state);
         let (own, timeout): (&str, Duration) = (self.own_name(), configuration.options.fence_timeout);

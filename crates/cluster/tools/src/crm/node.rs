@@ -13,9 +13,9 @@ use crate::{CommandResult, crm_attribute, crm_resource, manager, stonith_admin};
 pub fn run(command: &Node, is_forced: bool) -> CommandResult {
     match command {
         Node::Standby(nodes) => standby(&nodes.names),
-        Node::Online(nodes) => or_local(&nodes.names).into_iter().try_for_each(online),
-        Node::Maintenance(nodes) => set_maintenance(&or_local(&nodes.names), "true"),
-        Node::Ready(nodes) => set_maintenance(&or_local(&nodes.names), "off"),
+        Node::Online(nodes) => or_local(&nodes.names)?.into_iter().try_for_each(online),
+        Node::Maintenance(nodes) => set_maintenance(&or_local(&nodes.names)?, "true"),
+        Node::Ready(nodes) => set_maintenance(&or_local(&nodes.names)?, "off"),
         Node::Attribute(attribute) => access(attribute, "--type=nodes"),
         Node::StatusAttr(attribute) => access(attribute, "--type=status"),
         Node::Utilization(attribute) => access(attribute, "--utilization"),
@@ -45,10 +45,10 @@ fn clear_state(node: String, is_forced: bool) -> CommandResult {
     delegate(stonith_admin, ["--confirm".to_owned(), node])
 }
 
-fn or_local(names: &[String]) -> Vec<String> {
+fn or_local(names: &[String]) -> Result<Vec<String>, String> {
     match names {
-        [] => vec![rustix::system::uname().nodename().to_string_lossy().into_owned()],
-        _ => names.to_vec(),
+        [] => Ok(vec![crate::tool::node_name(None).map_err(|why| why.message)?]),
+        _ => Ok(names.to_vec()),
     }
 }
 
@@ -57,7 +57,7 @@ fn standby(words: &[String]) -> CommandResult {
         Some((last, names)) if ["reboot", "forever"].contains(&last.as_str()) => (names, last),
         _ => (words, "forever"),
     };
-    or_local(names).into_iter().try_for_each(|node| match lifetime {
+    or_local(names)?.into_iter().try_for_each(|node| match lifetime {
         "reboot" => transient_standby(&node, "--update=on"),
         _ => adjust(Adjustment::Standby(node, true)),
     })

@@ -24,7 +24,7 @@ impl Term<'_> {
         let mut is_agreed = true;
         for follower in self.followers.values_mut() {
             if follower.shutdown.as_ref().is_some_and(|own| own.locks != self.shutdown_locks) {
-                is_agreed = false;
+                is_agreed &= follower.is_evicted;
                 if follower.sent_locks.as_ref() != Some(&self.shutdown_locks) {
                     follower.sent_locks = Some(self.shutdown_locks.clone());
                     follower.send(&CoordinatorMessage::ShutdownLocks(self.shutdown_locks.clone()));

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use cluster_controller::{Extent, Halt, Task, kept_without_quorum, limits, primitive_id};
 use cluster_manager_api::{Condition, Instance, Level, Reply, Report, Request};
-use cluster_model::{Call, ClusterOptions, Configuration, NoQuorumPolicy, Takeover};
+use cluster_model::{Call, ClusterOptions, Configuration, NoQuorumPolicy, Primitive, Takeover};
 use threads::{Instant, JoinHandle};
 
-use super::ResourceService;
+use super::{ResourceService, State};
 use crate::node::{MembershipStatus, Node};
 use crate::resources::message::wire_view_id;
 use crate::resources::now;
@@ -41,7 +41,9 @@ impl ResourceService {
                 self.apply_no_quorum_policy();
             }
             if !now.is_cut_off {
-                self.state().is_halting = false;
+                let mut state = self.state();
+                // A resource that has failed to stop for the daemon's exit keeps the watchdog armed.
+                state.is_halting &= state.is_ending();
             }
             before = now;
         }
@@ -56,6 +58,7 @@ impl ResourceService {
         let mut state = self.state();
         state.is_evicted = false;
         self.node.set_handled_evictions(evictions);
+        self.node.resume_drbd_lease(evictions);
         state.queue_report();
         self.changed.notify_all();
     }
@@ -161,6 +164,10 @@ impl ResourceService {
                 state = self.state();
                 continue;
             }
+            // Other users of DRBD may need the lease to stop.
+            if state.knows_all_mirrors() {
+                self.node.resume_drbd_lease(self.node.membership().evictions);
+            }
             let tasks: Vec<Task> = halt.advance(&mut state.executor, now());
             for (resource, action) in tasks.iter().filter_map(|task| task.resource().zip(task.action())) {
                 if ["stop", "demote"].contains(&action) {
@@ -189,5 +196,20 @@ impl ResourceService {
     /// Whether something runs here that has to be stopped.
     pub fn is_halting(&self) -> bool {
         self.state().is_halting
+    }
+}
+
+impl State {
+    /// Whether every resource of `ocf:lockstep:drbd` has been probed.
+    fn knows_all_mirrors(&self) -> bool {
+        let is_mirror =
+            |own: &&Primitive| own.agent.name == "drbd" && own.agent.provider.as_deref() == Some("lockstep");
+        let (report, mut mirrors) =
+            (self.executor.report(), self.cib.configuration().primitives().filter(is_mirror));
+        mirrors.all(|mirror| {
+            report
+                .get(&mirror.id)
+                .is_some_and(|own| own.condition != Condition::Unknown && own.running.is_none())
+        })
     }
 }

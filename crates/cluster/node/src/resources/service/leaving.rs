@@ -188,7 +188,7 @@ impl ResourceService {
 }
 
 impl State {
-    fn is_ending(&self) -> bool {
+    pub(super) fn is_ending(&self) -> bool {
         self.is_stopping || self.is_evacuating
     }
 
