@@ -127,6 +127,8 @@ pub struct Membership {
     overheard: BTreeMap<NodeId, (Member, bool, Instant)>,
     /// The nodes that were fenced or left cleanly, each with the incarnation (daemon run) that ended.
     gone: BTreeMap<NodeId, Member>,
+    /// The incarnations whose own leave has arrived. Their earlier heartbeats may still be on the way.
+    left: BTreeMap<NodeId, Member>,
     /// The latest incarnation of each node that was ever seen.
     last_incarnations: BTreeMap<NodeId, Member>,
     view: View,
@@ -189,6 +191,7 @@ impl Membership {
             peers: BTreeMap::new(),
             overheard: BTreeMap::new(),
             gone: BTreeMap::new(),
+            left: BTreeMap::new(),
             last_incarnations: BTreeMap::new(),
             view: View { id: alone, members: vec![me] },
             proposed: vec![me],
@@ -322,7 +325,7 @@ impl Membership {
             Event::Admit => self.is_admitted = true,
             Event::Reconfigure(config) => self.reconfigure(now, config),
             Event::Pause(is_pausing) => self.pausing_since = is_pausing.then_some(now),
-            Event::Leave => self.is_leaving = true,
+            Event::Leave => (self.is_leaving, self.next_heartbeat) = (true, now),
             Event::Persisted(view) => self.write_history = self.write_history.with(view),
             Event::Timeout => {}
         }
@@ -394,7 +397,7 @@ impl Membership {
                 now < peer.replaceable_at
             }
         });
-        if !is_known || is_late {
+        if !is_known || is_late || !heartbeat.is_leaving && self.left.get(&from.node) == Some(&from) {
             return;
         }
         self.take_vote(&heartbeat);
@@ -408,6 +411,7 @@ impl Membership {
         }
         if heartbeat.is_leaving {
             self.mark_gone(from);
+            self.left.insert(from.node, from);
             self.peers.remove(&from.node);
             return;
         }

@@ -107,6 +107,8 @@ struct State {
     connections: BTreeMap<u64, (NodeId, SendQueue)>,
     /// Those of `connections` on which a valid packet has arrived.
     understood: BTreeMap<u64, NodeId>,
+    /// Those that are known to lead to a lock manager, and may be used for sending.
+    admitted: BTreeSet<u64>,
     /// Nodes to which a connection attempt is in progress, and whether it may do without TLS.
     connecting: BTreeSet<(NodeId, bool)>,
     clients: BTreeMap<ClientId, SendQueue>,
@@ -155,6 +157,7 @@ impl DlmService {
             send_connections: BTreeMap::new(),
             connections: BTreeMap::new(),
             understood: BTreeMap::new(),
+            admitted: BTreeSet::new(),
             connecting: BTreeSet::new(),
             clients: BTreeMap::new(),
             parked: 0,

@@ -38,6 +38,7 @@ use crate::links::{LinkTable, Links, StartError};
 use crate::membership::{MembershipBackend, is_lease_valid};
 use crate::shutdown::Shutdown;
 use crate::token_store::TokenStore;
+use crate::witness_disk;
 use absences::Absences;
 use exclusion::Exclusions;
 use fencing::{FencingState, Runner};
@@ -452,6 +453,13 @@ impl State {
 
     fn name_of(&self, node: NodeId) -> String {
         self.names().find(|(id, _)| *id == node).map_or_else(|| node.to_string(), |(_, name)| name.to_owned())
+    }
+
+    /// A quorum disk is asked for its vote only when that is needed.
+    fn has_idle_quorum_disk(&self) -> bool {
+        witness_disk::device(&self.settings).is_some()
+            && self.witness_problem.is_none()
+            && self.write_lease.until > now()
     }
 
     fn is_heard(&self, node: NodeId) -> bool {

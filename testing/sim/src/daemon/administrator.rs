@@ -1,6 +1,6 @@
 //! Waits for the resources to run, and does what `lockstep status` advises if they do not.
 
-use cluster_api::membership;
+use cluster_api::{fencing, membership};
 use cluster_cib::{Element, crm};
 use cluster_manager_api::{Reply, Request};
 use cluster_node::Daemon;
@@ -210,11 +210,27 @@ pub fn restore(world: &mut World) {
         }
         world.run_for(world.token_ns() + S);
         let outage = await_service(world, &nodes, 3 * S);
-        let Some(trouble) = clean_up(world).or(outage) else { return };
+        let fencing = is_fencing(world).then(|| "a node is still being fenced".to_owned());
+        let Some(trouble) = clean_up(world).or(outage).or(fencing) else {
+            // A claim that was given up stays on the disk, and makes the next holder assume that it was evicted.
+            return world.format_quorum_disk();
+        };
         if world.time() > end {
             fail(world, format!("all faults have ended, but {trouble}"));
         }
     }
+}
+
+fn is_fencing(world: &mut World) -> bool {
+    let history = || membership::Request::Fencing(fencing::Request::History { is_refreshed: false });
+    let nodes = world.layout.nodes.clone();
+    let has_pending = |at| match world.ask(at, move |daemon| daemon.handle_membership_request(history())) {
+        Some(membership::Reply::Fencing(fencing::Reply::History(events))) => {
+            events.iter().any(|event| event.state == fencing::EventState::Pending)
+        }
+        _ => false,
+    };
+    nodes.into_iter().any(has_pending) || world.rack.is_fencing()
 }
 
 /// Cleans up the failures of resources. Returns a condition that some node has, if any.

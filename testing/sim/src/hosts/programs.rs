@@ -137,7 +137,9 @@ impl FenceAgents for SimulatedHost {
     ) -> Result<(), FenceError> {
         let (rack, by, action) = (Arc::clone(&self.rack), self.at, action.to_owned());
         let at = target.expect("the daemon names the target's id") as usize;
+        let running = Arc::clone(&self.rack.fence_agents);
         self.rack.run_beside_daemon(by, move || {
+            let _running = running;
             let switch = rack.power_switch.with(|switch| *switch);
             threads::sleep(Duration::from_nanos(rack.draw(switch.delay_ns.0, switch.delay_ns.1)));
             if rack.draw(0, 100) < switch.failure_percent {

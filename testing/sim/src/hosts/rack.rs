@@ -92,6 +92,8 @@ pub struct Rack {
     pub(super) outside: Process,
     pub(super) notices: Shared<Vec<Notice>>,
     pub(super) rng: Shared<Rng>,
+    /// Each running fence agent has a reference.
+    pub(super) fence_agents: Arc<()>,
 }
 
 /// The receiver fails if `process` is killed first.
@@ -113,6 +115,10 @@ impl Rack {
 
     pub fn is_on(&self, at: usize) -> bool {
         self.machine(at, |machine| machine.system.is_some())
+    }
+
+    pub fn is_fencing(&self) -> bool {
+        Arc::strong_count(&self.fence_agents) > 1
     }
 
     pub fn draw(&self, low: u64, high: u64) -> u64 {

@@ -123,6 +123,7 @@ impl<L: Workload> World<L> {
             machines,
             outside: scheduler.start("rack", 1000, || {}),
             notices: Shared::default(),
+            fence_agents: Arc::default(),
             rng: Shared::new(Rng::new(seed, 43)),
         });
         if setup.has_watchdogs {

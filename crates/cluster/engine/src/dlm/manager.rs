@@ -338,6 +338,11 @@ impl Manager {
         self.midcomms.get(&node).into_iter().flat_map(MidcommsNode::unacked).cloned().collect()
     }
 
+    /// A packet without effect, which shows `node` that a new connection comes from a lock manager.
+    pub fn greeting(&self, node: NodeId) -> Packet {
+        self.midcomms.get(&node).map_or_else(|| MidcommsNode::new(self.me).idle_ack(), MidcommsNode::idle_ack)
+    }
+
     /// The clients that write to shared storage and have therefore requested recovery.
     pub fn clients_needing_recovery(&self) -> impl Iterator<Item = ClientId> {
         let clients = self.lockspaces.values().flat_map(|entry| &entry.clients);

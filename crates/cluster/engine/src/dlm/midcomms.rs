@@ -80,6 +80,12 @@ impl MidcommsNode {
         (is_next.then_some(packet.body), Some(ack))
     }
 
+    /// An ACK that tells the peer nothing new, even if it has restarted since.
+    pub fn idle_ack(&self) -> Packet {
+        let upto = if self.next_receive > u32::MAX / 2 { self.next_receive } else { 0 };
+        Packet { from: self.me, sequence: None, body: Body::Ack(upto) }
+    }
+
     /// Returns the FIN packet to send, or `None` if FIN was already sent.
     pub fn send_fin(&mut self) -> Option<Packet> {
         let is_first = !std::mem::replace(&mut self.fin_sent, true);

@@ -35,14 +35,13 @@ impl DlmService {
         let (is_on_corosync, may_lock) = (state.groups.is_some(), self.may_lock(state));
         let lockspaces: Vec<LockspaceStatus> = state.manager.status();
         let is_member = |node: &NodeId| lockspaces.iter().any(|status| status.report.members.contains(node));
-        // A node learns that it is the unreachable one only by trying all members.
-        let mut doubted = state.reachability.late().into_iter().chain(state.reachability.rejected());
-        let is_in_doubt = !is_on_corosync && doubted.any(|node| is_member(&node));
-        let recovering = lockspaces
-            .iter()
-            .filter(|status| status.report.is_started && (!status.is_running || is_in_doubt));
+        // Members stay connected, because a firewall may let only one of them open a connection.
+        let is_watched =
+            |status: &&LockspaceStatus| status.report.is_started && (!is_on_corosync || !status.is_running);
         let is_connected = |node: &NodeId| state.connections.values().any(|(peer, _)| peer == node);
-        let unconnected: BTreeSet<NodeId> = recovering
+        let unconnected: BTreeSet<NodeId> = lockspaces
+            .iter()
+            .filter(is_watched)
             .flat_map(|status| status.report.members.iter().copied())
             .chain(state.manager.nodes_with_unacked().filter(|node| !is_on_corosync || !is_member(node)))
             .filter(|node| may_lock && *node != self.me && !is_connected(node))
@@ -57,12 +56,13 @@ impl DlmService {
             }
         }
         let overdue: Vec<NodeId> = peers.tick(&unconnected, RETRY_INTERVAL);
-        let (to_probe, timeout_s): (Vec<NodeId>, u64) = (peers.nodes_to_probe(), peers.timeout().as_secs());
-        // Without a write lease nothing else would notice that a rejected member's port has been opened.
-        let is_unconnected = |node: &NodeId| state.connections.values().all(|(peer, _)| peer != node);
-        let rejected =
-            state.reachability.rejected().into_iter().filter(|node| !is_on_corosync && is_member(node));
-        let to_probe = Vec::from_iter(rejected.filter(is_unconnected).chain(to_probe));
+        let (timeout_s, mut to_probe) = (peers.timeout().as_secs(), peers.nodes_to_probe());
+        if !is_on_corosync {
+            // Without a write lease, nothing else would notice that a rejected member's port has been opened.
+            let is_stuck =
+                |node: &NodeId| is_member(node) && state.connections.values().all(|(peer, _)| peer != node);
+            to_probe = peers.rejected().into_iter().filter(is_stuck).chain(unconnected).collect();
+        }
         to_probe.into_iter().for_each(|node| self.connect(state, node));
         for node in overdue {
             let tls_failure: Option<String> =
@@ -100,10 +100,15 @@ impl DlmService {
         if queue.uses_tls() {
             state.close_connections_in_clear(node);
         }
+        // The peer sends nothing on a connection in the clear before a packet has arrived on it.
+        let is_member = state.reports.values().any(|report| report.members.contains(&node));
+        if ticket.is_none() && is_member && !self.is_on_corosync() {
+            queue.send(&state.manager.greeting(node).encode());
+        }
         let number: u64 = state.allocate_id();
         state.connections.insert(number, (node, queue));
         if ticket.is_none() {
-            state.offer_for_sending(number);
+            state.admit(number);
         }
         drop(state);
         if let Err(why) = self.receive_packets(node, number, reader, ticket) {
@@ -121,10 +126,14 @@ impl DlmService {
         let mut state = self.state();
         state.connections.remove(&number);
         state.understood.remove(&number);
+        state.admitted.remove(&number);
         if state.send_connections.get(&node).is_some_and(|(current, _)| *current == number) {
             state.send_connections.remove(&node);
-            // A new TLS connection may be impossible by now, and none in the clear is accepted beside this one.
-            if let Some(other) = state.tls_connection(node) {
+            // A new connection may be impossible by now, and none in the clear is accepted beside one with TLS.
+            let is_usable = |other: &u64| state.connections.get(other).is_some_and(|(peer, _)| *peer == node);
+            let in_clear =
+                || state.admitted.iter().copied().rfind(is_usable).filter(|_| !self.is_on_corosync());
+            if let Some(other) = state.tls_connection(node).or_else(in_clear) {
                 state.offer_for_sending(other);
             }
         }
@@ -163,7 +172,7 @@ impl DlmService {
                 state.reachability.clear(node);
             }
             if is_admitted_now {
-                state.offer_for_sending(number);
+                state.admit(number);
             }
             self.drive(&mut state, |manager, out| {
                 packets.into_iter().for_each(|packet| manager.receive(node, packet, out));
@@ -173,6 +182,11 @@ impl DlmService {
 }
 
 impl State {
+    fn admit(&mut self, number: u64) {
+        self.admitted.insert(number);
+        self.offer_for_sending(number);
+    }
+
     /// Sends on connection `number` from now on, beginning with the unacknowledged packets, unless its node has such
     /// a connection.
     fn offer_for_sending(&mut self, number: u64) {

@@ -89,7 +89,8 @@ impl State {
                 );
             }
         }
-        let now_s = now().0 / 1_000_000_000;
+        // Zero stands for never.
+        let now_s = (now().0 / 1_000_000_000).max(1);
         for member in view.members.iter().filter(|member| !before.contains(member)) {
             self.times.entry(member.node).or_default().joined_s = now_s;
         }

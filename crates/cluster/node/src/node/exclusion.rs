@@ -60,14 +60,15 @@ impl Exclusions {
         self.applicants.retain(|node, _| is_configured(*node));
     }
 
-    /// The member to fence, because it can be neither reached nor excluded. The members take turns, the coordinator first.
+    /// The member to fence, because it can be neither reached nor excluded. The members take turns, the
+    /// coordinator first. It is this node if that reaches all but itself.
     fn victim(&self, members: &[NodeId]) -> Option<NodeId> {
         let rank = members.iter().position(|node| *node == self.me)? as u32;
         let due = FAILURES_UNTIL_EXCLUSION * (1 + 2 * rank);
         let sick: Vec<_> =
             members.iter().filter_map(|node| Some((*node, self.failures.get(node)?.0))).collect();
         let [(node, count)] = sick[..] else { return None };
-        let is_open = node != self.me && !self.contains(node) && !self.fenced.contains(&node);
+        let is_open = members.len() > 1 && !self.contains(node) && !self.fenced.contains(&node);
         (is_open && count.is_multiple_of(due)).then_some(node)
     }
 
@@ -150,8 +151,10 @@ impl Node {
             self.clear_applicants(|node| probed.contains(&node) && !failed.contains_key(&node));
             let mut state = self.state();
             let (members, rule) = (state.member_ids(), state.backend.rule().clone());
-            let (has_witness, is_builtin) =
-                (state.backend.has_witness(now()), state.backend.builtin().is_some());
+            let (has_witness, is_builtin) = (
+                state.backend.has_witness(now()) || state.has_idle_quorum_disk(),
+                state.backend.builtin().is_some(),
+            );
             state.exclusions.fenced.retain(|node| !members.contains(node) || failed.contains_key(node));
             state.exclusions.record(failed);
             // Corosync would keep the node a member.
@@ -262,14 +265,14 @@ mod tests {
     }
 
     #[test]
-    fn one_of_two_fences_the_other_only_if_it_reaches_itself_and_the_coordinator_goes_first() {
+    fn one_of_two_is_fenced_only_if_the_other_is_reached_and_the_coordinator_goes_first() {
         for (me, failed, round) in
-            [(1, vec![2], Some(1)), (2, vec![1], Some(3)), (1, vec![1, 2], None), (1, vec![1], None)]
+            [(1, vec![2], Some(1)), (2, vec![1], Some(3)), (1, vec![1, 2], None), (1, vec![1], Some(1))]
         {
             let mut exclusions = Exclusions::new(me, &QuorumRule::of_equals(2, 0));
             let first = (1..100).find(|_| {
                 record(&mut exclusions, &failed);
-                exclusions.victim(&[1, 2]) == Some(3 - me)
+                exclusions.victim(&[1, 2]).is_some_and(|victim| failed == [victim])
             });
             assert_eq!(first, round.map(|round| round * FAILURES_UNTIL_EXCLUSION));
         }

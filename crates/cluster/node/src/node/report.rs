@@ -9,7 +9,6 @@ use support::Risk;
 use super::{Node, State};
 use crate::clock::now;
 use crate::membership::MembershipBackend;
-use crate::witness_disk;
 
 /// Members agree on a view within this many tokens, even with a hung disk.
 const AGREEMENT_TOKENS: u32 = 4;
@@ -81,10 +80,11 @@ impl State {
         self.check_peers(&mut subject);
         self.check_sbd(&mut subject);
         status.nodes.iter().for_each(|node| check_node(&mut subject, node, self));
-        // A quorum disk is asked for its vote only when that is needed.
-        let is_idle_disk =
-            witness_disk::device(&self.settings).is_some() && self.witness_problem.is_none() && is_quorate;
-        if status.witness_votes.is_some() && !status.has_witness && !is_idle_disk && !status.is_on_corosync {
+        if status.witness_votes.is_some()
+            && !status.has_witness
+            && !self.has_idle_quorum_disk()
+            && !status.is_on_corosync
+        {
             let reason =
                 self.witness_problem.as_deref().unwrap_or("this node does not have the witness's vote");
             subject.raise(&condition::CLUSTER_WITNESS_DOWN, reason);

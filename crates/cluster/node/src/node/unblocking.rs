@@ -8,8 +8,12 @@ use std::collections::BTreeSet;
 use cluster_api::fencing::{Action, Event, EventState, Order};
 use cluster_engine::Event as MembershipEvent;
 use cluster_format::{Member, NodeId};
+use threads::Instant;
 
-use super::{AbsenceState, FencingError, Node};
+use super::{AbsenceState, FencingError, Node, State};
+
+/// A silent member drops out of the view within this many tokens.
+const LOSS_TOKENS: u32 = 3;
 
 /// What has been said about the absent nodes in the current view.
 #[derive(Default)]
@@ -40,8 +44,9 @@ pub(super) enum Refusal {
 impl Node {
     /// Accepts the administrator's confirmation that a node outside the cluster is powered off.
     pub(super) fn confirm_off(&self, node: NodeId) -> Result<(), Refusal> {
+        self.await_loss(node);
         let state = self.state();
-        if state.backend.view().members.iter().any(|member| member.node == node) {
+        if state.member_ids().contains(&node) {
             return Err(Refusal::IsMember(node));
         }
         let absent: Member = state.absences.incarnation(node).ok_or(Refusal::Unknown(node))?;
@@ -55,6 +60,21 @@ impl Node {
         let event = self.new_event(&name, Action::Off, "an administrator's confirmation");
         self.publish(Event { state: EventState::Succeeded, ..event }, None);
         Ok(())
+    }
+
+    /// Waits for a member that has just been turned off to drop out. Returns as soon as its heartbeats show that it is on.
+    fn await_loss(&self, node: NodeId) {
+        let (began, interval) = (Instant::now(), self.heartbeat_interval());
+        let is_going = |state: &mut State| {
+            let is_heard = state.links.is_heard(node, began.elapsed().saturating_sub(interval));
+            node != self.id
+                && state.backend.builtin().is_some()
+                && state.member_ids().contains(&node)
+                && !is_heard
+        };
+        while began.elapsed() < self.token() * LOSS_TOKENS
+            && is_going(&mut self.wait_while(interval, is_going))
+        {}
     }
 
     /// Waits for the last heartbeat of a node that has just been turned off to expire.
