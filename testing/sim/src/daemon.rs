@@ -87,7 +87,7 @@ fn simulate(seed: u64, tracing: bool, has_false_fencing: bool) -> Outcome {
         machines: nodes + 2,
         configuration: plan.configuration(),
         agents: services.clone(),
-        has_watchdogs: plan.fencing == Fencing::Watchdog,
+        watchdog_timeout: plan.watchdog_timeout,
         drift_permille: DRIFT_PERMILLE,
         timing: Timing {
             preemptions_permille: rng.pick(&[10, 50, 200]),

@@ -69,7 +69,7 @@ fn simulate(seed: u64, tracing: bool, drift_permille: u64, scenario: fn(&mut Wor
         machines: nodes + 1,
         configuration: fencing.to_owned(),
         agents: Arc::new(NoAgents),
-        has_watchdogs: false,
+        watchdog_timeout: None,
         drift_permille,
         timing: stack.site.plan.timing,
     };

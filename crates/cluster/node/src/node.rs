@@ -25,7 +25,7 @@ use cluster_api::membership::NodeTimes;
 use cluster_cib::Finding;
 use cluster_conf::Settings;
 use cluster_engine::{Event, Membership, View, WriteLease, corosync as engine};
-use cluster_format::{Heartbeat, Member, NodeId, ViewId};
+use cluster_format::{Heartbeat, Member, NodeId, ViewId, WITNESS};
 use cluster_model::ClusterOptions;
 use threads::{Condvar, Mutex, MutexGuard};
 use units::Instant;
@@ -51,6 +51,10 @@ pub use farewell::Farewell;
 pub use fencing::{Devices, FencerMessage, FencingError};
 pub use succession::{NodeObstacle, NodeSnapshot};
 
+/// A new view gets its write lease within this many tokens, even from a witness that waits for lost nodes.
+const PATIENCE_TOKENS: u32 = 2;
+/// A quorum disk must be seen unchanged for up to two tokens, and the claim then takes another.
+const DISK_PATIENCE_TOKENS: u32 = 5;
 /// How often the shutdown flag is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -400,6 +404,11 @@ impl Node {
         self.state().links.is_node_address(address)
     }
 
+    /// How long a new view may be without a write lease although it is going to get one.
+    pub fn quorum_patience(&self) -> Duration {
+        self.state().quorum_patience()
+    }
+
     /// The token timeout: a node that is silent for this long is lost. While the members differ in it, the longest.
     pub fn token(&self) -> Duration {
         self.state().backend.token()
@@ -453,6 +462,12 @@ impl State {
 
     fn name_of(&self, node: NodeId) -> String {
         self.names().find(|(id, _)| *id == node).map_or_else(|| node.to_string(), |(_, name)| name.to_owned())
+    }
+
+    fn quorum_patience(&self) -> Duration {
+        let may_claim_disk = witness_disk::device(&self.settings).is_some()
+            && self.backend.rule().is_quorum(self.member_ids().into_iter().chain([WITNESS]));
+        self.backend.token() * if may_claim_disk { DISK_PATIENCE_TOKENS } else { PATIENCE_TOKENS }
     }
 
     /// A quorum disk is asked for its vote only when that is needed.

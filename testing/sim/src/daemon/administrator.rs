@@ -45,10 +45,10 @@ fn await_service(world: &mut World, nodes: &[usize], ns: u64) -> Option<String> 
 /// of the node `adviser` is followed.
 pub fn expect_service(world: &mut World, nodes: &[usize], adviser: Option<usize>) {
     let patience = adviser.map_or(bound(world), |_| PATIENCE_NS + 5 * world.token_ns());
-    let mut outage = await_service(world, nodes, patience);
+    let (mut outage, mut followed) = (await_service(world, nodes, patience), Vec::new());
     for at in std::iter::repeat_n(adviser, ADVICE_ROUNDS).flatten() {
         if outage.is_some() && world.fault.is_none() {
-            follow_advice(world, at);
+            follow_advice(world, at, &mut followed);
             outage = await_service(world, nodes, bound(world));
         }
     }
@@ -82,9 +82,10 @@ fn machine_named(name: &str) -> usize {
     name.trim_start_matches('n').parse().expect("the advice names a node")
 }
 
-/// Runs the commands of the first condition that names any which changes something.
-fn follow_advice(world: &mut World, at: usize) {
+/// Runs the commands of the first condition that names any which changes something, unless they have been `followed`.
+fn follow_advice(world: &mut World, at: usize, followed: &mut Vec<String>) {
     let mut all = conditions(world, at);
+    all.retain(|(_, condition)| !followed.contains(&condition.action));
     all.sort_by_key(|(_, condition)| std::cmp::Reverse(condition.severity));
     for (name, Condition { code, item, action, .. }) in all {
         let mut has_acted = false;
@@ -121,7 +122,7 @@ fn follow_advice(world: &mut World, at: usize) {
             has_acted = true;
         }
         if has_acted {
-            return;
+            return followed.push(action);
         }
     }
 }

@@ -42,7 +42,14 @@ fn freeze(world: &mut World) {
 
 /// Follows docs/cluster-changes.md.
 fn reload(world: &mut World, at: usize, layout: Layout) {
+    let needs_disk = world.layout.witness == Some(WitnessKind::Disk)
+        && !world.kept_off.is_empty()
+        && world.layout.nodes.len() <= 3;
     distribute(world, layout);
+    if needs_disk {
+        world.format_quorum_disk();
+        world.run_for(world.token_ns() * 11 / 10);
+    }
     if let Some(why) = tell_membership(world, at, Request::Reload) {
         fail(world, format!("the reload is refused: {why}"));
     }
@@ -89,7 +96,10 @@ fn with_spare(world: &World, mut nodes: Vec<usize>) -> Layout {
 }
 
 fn add_node(world: &mut World) {
-    reload_frozen(world, with_spare(world, world.layout.nodes.clone()));
+    let mut layout = with_spare(world, world.layout.nodes.clone());
+    // Two nodes would have no quorum among three and a disk that gives no vote.
+    layout.witness.take_if(|kind| *kind == WitnessKind::Disk && layout.nodes.len() == 3);
+    reload_frozen(world, layout);
 }
 
 /// The node stops or dies, and is dropped or replaced by one with another name.

@@ -1,6 +1,8 @@
 //! The resources and the fencing that a seed chooses.
 
-use crate::hosts::Layout;
+use std::time::Duration;
+
+use crate::hosts::{Layout, WitnessKind};
 use crate::rng::Rng;
 
 /// A service that only fencing keeps from running twice.
@@ -27,6 +29,7 @@ pub enum Fencing {
 #[derive(Clone, Copy, Debug)]
 pub struct Plan {
     pub fencing: Fencing,
+    pub watchdog_timeout: Option<Duration>,
     pub has_lock_users: bool,
 }
 
@@ -38,7 +41,10 @@ impl Plan {
             2 | 3 if !layout.is_pair() => Fencing::Watchdog,
             _ => Fencing::PowerSwitch,
         };
-        Self { fencing, has_lock_users: rng.chance(50) }
+        // A watchdog must outlast the claim of a quorum disk.
+        let seconds = if layout.witness == Some(WitnessKind::Disk) { 16 } else { 5 };
+        let watchdog_timeout = (fencing == Fencing::Watchdog).then(|| Duration::from_secs(seconds));
+        Self { fencing, watchdog_timeout, has_lock_users: rng.chance(50) }
     }
 
     /// Whether the other nodes get past the loss of one without an administrator.
@@ -49,7 +55,7 @@ impl Plan {
     pub fn configuration(&self) -> String {
         let fencing = match self.fencing {
             Fencing::PowerSwitch => "primitive power stonith:fence_sim",
-            Fencing::Watchdog => "property stonith-watchdog-timeout=10s",
+            Fencing::Watchdog => "property stonith-watchdog-timeout=-1",
             Fencing::Manual => "",
             Fencing::Disabled => "property stonith-enabled=false",
         };

@@ -19,7 +19,7 @@ use observe::{Kind, Subject};
 
 use super::host::SimulatedHost;
 use super::rack::Notice;
-use super::watchdog;
+
 use crate::world::{MS, S, US};
 
 const ORPHAN_POLL: Duration = Duration::from_millis(50);
@@ -86,7 +86,7 @@ impl Programs for SimulatedHost {
         self.rack.machine(self.at, |machine| {
             let now = machine.boottime();
             machine.sbd.as_mut()?.handle(request, now);
-            Some(Status { resets_after: Some(watchdog::TIMEOUT), slot_name: None, problems: Vec::new() })
+            Some(Status { resets_after: self.rack.watchdog_timeout, slot_name: None, problems: Vec::new() })
         })
     }
 

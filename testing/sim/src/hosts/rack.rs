@@ -92,6 +92,7 @@ pub struct Rack {
     pub(super) outside: Process,
     pub(super) notices: Shared<Vec<Notice>>,
     pub(super) rng: Shared<Rng>,
+    pub(super) watchdog_timeout: Option<Duration>,
     /// Each running fence agent has a reference.
     pub(super) fence_agents: Arc<()>,
 }

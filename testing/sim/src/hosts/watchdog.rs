@@ -8,19 +8,17 @@ use threads::simulation::now_ns;
 use super::rack::{Notice, Rack};
 use crate::world::{MS, S};
 
-pub const TIMEOUT: Duration = Duration::from_secs(5);
-
 const TICK: Duration = Duration::from_millis(200);
 
 /// Watches all machines for ever. It must not be paused with any of them.
-pub fn run(rack: &Rack) {
+pub fn run(rack: &Rack, timeout: Duration) {
     loop {
         threads::sleep(TICK);
         for at in 0..rack.machine_count() {
             let is_reset = rack.machine(at, |machine| {
                 let (now, is_paused) = (machine.boottime(), machine.paused_until > now_ns());
                 machine.sbd.as_mut().is_some_and(|health| {
-                    now + TICK >= health.fed_at() + TIMEOUT
+                    now + TICK >= health.fed_at() + timeout
                         || !is_paused && matches!(health.judge(now), Verdict::Reset(..))
                 })
             });

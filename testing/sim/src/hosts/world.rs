@@ -69,7 +69,8 @@ pub struct Setup {
     /// In the syntax of `crm configure`.
     pub configuration: String,
     pub agents: Arc<dyn Agents>,
-    pub has_watchdogs: bool,
+    /// `None` if the nodes run no `sbd watch`.
+    pub watchdog_timeout: Option<Duration>,
     pub drift_permille: u64,
     pub timing: Timing,
 }
@@ -87,7 +88,7 @@ pub struct World<L: Workload> {
     pub trace_hash: u64,
     pub scheduler: Scheduler,
     queue: Queue<WorldEvent<L::Event>>,
-    has_watchdogs: bool,
+
     log: Option<DefaultGuard>,
 }
 
@@ -124,11 +125,12 @@ impl<L: Workload> World<L> {
             outside: scheduler.start("rack", 1000, || {}),
             notices: Shared::default(),
             fence_agents: Arc::default(),
+            watchdog_timeout: setup.watchdog_timeout,
             rng: Shared::new(Rng::new(seed, 43)),
         });
-        if setup.has_watchdogs {
+        if let Some(timeout) = setup.watchdog_timeout {
             let watched = Arc::clone(&rack);
-            spawn_in(rack.outside, "watchdogs", move || watchdog::run(&watched));
+            spawn_in(rack.outside, "watchdogs", move || watchdog::run(&watched, timeout));
         }
         let world = Self {
             workload,
@@ -141,7 +143,7 @@ impl<L: Workload> World<L> {
             trace_hash: 0,
             scheduler,
             queue: Queue::default(),
-            has_watchdogs: setup.has_watchdogs,
+
             log: is_tracing.then(log::start),
         };
         let cib = cib_of(setup.configuration).to_string();
@@ -264,9 +266,8 @@ impl<L: Workload> World<L> {
             if machine.system.is_none() {
                 machine.system =
                     Some(self.scheduler.start(&format!("system {at}"), machine.clock_permille, || {}));
-                let has_watchdog = self.has_watchdogs && at != WITNESS_AT;
-                machine.sbd =
-                    has_watchdog.then(|| Health::new(watchdog::TIMEOUT, 0, true, machine.boottime()));
+                let timeout = self.rack.watchdog_timeout.filter(|_| at != WITNESS_AT);
+                machine.sbd = timeout.map(|timeout| Health::new(timeout, 0, true, machine.boottime()));
             }
         });
         self.start_daemon(at, None);

@@ -20,6 +20,7 @@ use crate::clock::now;
 use crate::membership::is_lease_valid;
 use crate::node::{AbsenceState, Node, State};
 use crate::shutdown::Shutdown;
+use crate::witness_disk;
 
 const INTERVAL_MAX: Duration = Duration::from_millis(200);
 
@@ -167,6 +168,14 @@ impl State {
                     "stonith-watchdog-timeout is shorter than the {} s of {name}'s watchdog, so twice that is waited",
                     timeout.as_secs()
                 ),
+                Some(timeout)
+                    if witness_disk::device(&self.settings).is_some() && timeout < self.quorum_patience() =>
+                {
+                    format!(
+                        "{name} may be reset while it claims the quorum disk: give its watchdog a timeout of at least {} s",
+                        self.quorum_patience().as_secs_f64().ceil()
+                    )
+                }
                 Some(_) => continue,
                 None if self.backend.builtin().is_none() => {
                     format!("{name} cannot be fenced by its watchdog while Corosync provides the membership")

@@ -23,8 +23,8 @@ impl ResourceService {
         let mut before: MembershipStatus = self.node.membership();
         let mut self_fencing: Option<JoinHandle<()>> = None;
         while !shutdown.is_set() {
-            // A new view gets its write lease in less than this, even from a witness that waits for lost nodes.
-            let now: MembershipStatus = self.node.wait_for_membership_change(&before, self.node.token() * 2);
+            let now: MembershipStatus =
+                self.node.wait_for_membership_change(&before, self.node.quorum_patience());
             if now.view != before.view {
                 self.end_session_outside(wire_view_id(now.view));
             }

@@ -19,7 +19,7 @@ use super::{ResourceService, State};
 /// What the coordinator has not begun to stop by then, this node stops by itself.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// After two tokens and this long without a write lease, nothing will be moved or unmounted in order any more.
+/// After this much longer without a write lease than a new view takes to get one, nothing will be moved or unmounted in order any more.
 const LEASE_GRACE: Duration = Duration::from_secs(10);
 
 /// An ordinary unmount takes less than this, and is not reported.
@@ -183,7 +183,7 @@ impl ResourceService {
         if self.node.membership().has_write_lease {
             *latest = Instant::now();
         }
-        latest.elapsed() < self.node.token() * 2 + LEASE_GRACE
+        latest.elapsed() < self.node.quorum_patience() + LEASE_GRACE
     }
 }
 
