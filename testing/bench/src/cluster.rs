@@ -26,10 +26,10 @@ const IDLE_TIME: Duration = Duration::from_secs(10);
 
 /// Runs the cluster benchmark: the CPU and network use of an idle cluster, and a web site's downtime during
 /// failovers. Panics if the cluster misbehaves.
-pub fn run(effort: Effort) -> anyhow::Result<Report> {
-    let runs = if effort.is_quick() { 1 } else { RUNS };
+pub fn run(effort: Effort, token_ms: u64, runs: Option<u8>) -> anyhow::Result<Report> {
+    let runs = runs.map_or(if effort.is_quick() { 1 } else { RUNS }, usize::from);
     let mut figures: Vec<Figure> = IDLE.into_iter().flat_map(idle).collect();
-    let site = Site::up("bench", Stack::Ours);
+    let site = Site::up_with_token("bench", Stack::Ours, token_ms);
     for fault in FAULTS.iter().filter(|fault| MEASURED.contains(&fault.name)) {
         figures.extend(downtime(&site, fault, runs));
     }

@@ -96,7 +96,14 @@ enum Benchmark {
     /// Compare `lock_dlm` with `lock_nolock`, and measure two GFS2 nodes at once
     Gfs2Shared,
     /// Measure failover time and the cost of an idle cluster
-    Cluster,
+    Cluster {
+        /// The token timeout in milliseconds
+        #[arg(long, value_name = "NUMBER", default_value_t = testing_lab::cluster::TOKEN_MS)]
+        token_ms: u64,
+        /// Inject each fault this many times, instead of 50 or once with --quick
+        #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u8).range(1..))]
+        runs: Option<u8>,
+    },
     /// Compare the time that `crm_simulate` takes for 32 nodes and 500 resources with Pacemaker's
     Scheduler,
     /// Serve an in-memory file system until it is unmounted
@@ -158,7 +165,9 @@ fn main() -> ExitCode {
         Benchmark::Lab => ("lab", &store::run),
         Benchmark::Gfs2 => ("gfs2", &gfs2::run),
         Benchmark::Gfs2Shared => ("gfs2-shared", &gfs2_shared::run),
-        Benchmark::Cluster => ("cluster", &cluster::run),
+        Benchmark::Cluster { token_ms, runs } => {
+            ("cluster", &|effort| cluster::run(effort, *token_ms, *runs))
+        }
         Benchmark::Scheduler => ("scheduler", &scheduler::run),
         Benchmark::Floor { directory } => return exit_code("floor", gfs2::serve_floor(directory)),
         Benchmark::Files { directory, tree, directories, large_mib } => {

@@ -17,6 +17,12 @@ pub struct Witness<'a> {
 #[track_caller]
 pub fn start(lab: &TestLab, nodes: &[(&str, &str)], witness: Option<&Witness<'_>>) {
     configure_with_witness(lab, nodes, witness);
+    start_configured(lab, nodes, witness);
+}
+
+/// Starts the daemons on servers that have their corosync.conf.
+#[track_caller]
+pub fn start_configured(lab: &TestLab, nodes: &[(&str, &str)], witness: Option<&Witness<'_>>) {
     if let Some(witness) = witness {
         daemon(lab, witness.server, "witness");
     }

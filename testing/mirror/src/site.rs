@@ -92,6 +92,11 @@ impl Site {
     /// If anything fails to start.
     #[track_caller]
     pub fn up(test: &'static str, stack: Stack) -> Self {
+        Self::up_with_token(test, stack, cluster::TOKEN_MS)
+    }
+
+    /// The same with another `token`, which applies only to Lockstep's own membership.
+    pub fn up_with_token(test: &'static str, stack: Stack, token_ms: u64) -> Self {
         let pair = Pair::bare(PairOptions::small(test));
         let lab = &pair.lab;
         lab.boot("w", &["drbd0"]);
@@ -106,7 +111,15 @@ impl Site {
         let site = Self { stack, _cloud: pair.lab.cloud(), pair };
         let lab = &site.pair.lab;
         if stack.has_witness() {
-            cluster::start(lab, &NODES[..2], Some(&Witness { server: "w", address: NODES[2].1 }));
+            let witness = Witness { server: "w", address: NODES[2].1 };
+            cluster::configure_with_witness(lab, &NODES[..2], Some(&witness));
+            for (server, _) in NODES {
+                lab.inside(
+                    server,
+                    &format!("sed -i 's/token: .*/token: {token_ms}/' /etc/corosync/corosync.conf"),
+                );
+            }
+            cluster::start_configured(lab, &NODES[..2], Some(&witness));
         } else {
             cluster::corosync(lab, &NODES);
             NODES.iter().for_each(|(server, _)| site.start_manager(server));

@@ -40,6 +40,7 @@ const EPISODES: [fn(&mut World); 8] = [
 struct Site {
     plan: Plan,
     services: Arc<Services>,
+    fencings: u64,
 }
 
 impl Workload for Site {
@@ -58,6 +59,7 @@ impl Workload for Site {
     }
 
     fn fenced(world: &mut World, at: usize, by: Option<usize>) {
+        world.workload.fencings += 1;
         if world.workload.services.is_protected(at) {
             let by = by.map_or("its watchdog".to_owned(), |by| by.to_string());
             world.fault.get_or_insert(format!("the healthy node {at} is fenced by {by}"));
@@ -70,7 +72,7 @@ pub fn run(seed: u64, tracing: bool) -> Outcome {
     simulate(seed, tracing, false)
 }
 
-/// The same, but the fence device reports success without cutting the power. This shows that the checks work.
+/// The same, but resources go on running on a machine that counts as off. This shows that the checks work.
 pub fn run_with_false_fencing(seed: u64) -> Outcome {
     simulate(seed, false, true)
 }
@@ -95,7 +97,7 @@ fn simulate(seed: u64, tracing: bool, has_false_fencing: bool) -> Outcome {
             stall_ns: rng.pick(&[MS, 20 * MS]),
         },
     };
-    let mut world = World::new(seed, tracing, setup, Site { plan, services });
+    let mut world = World::new(seed, tracing, setup, Site { plan, services, fencings: 0 });
     world.trace(|| format!("{plan:?}"));
     let fault = crate::catch_panic(|| play(&mut world)).or(world.fault.take());
     Outcome {

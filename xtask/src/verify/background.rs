@@ -11,7 +11,14 @@ use super::tally::Tally;
 use crate::process;
 use crate::workspace::{Profile, Workspace};
 
-const SIMULATIONS: [&str; 4] = ["drbd", "cluster", "gfs2", "gluster"];
+/// Each with its number of seeds by default, and with `--full`.
+const SIMULATIONS: [(&str, u32, u32); 5] = [
+    ("drbd", 100, 10_000),
+    ("cluster", 100, 10_000),
+    ("cluster-daemon", 20, 1_000),
+    ("gfs2", 100, 10_000),
+    ("gluster", 100, 10_000),
+];
 
 /// The clippy and simulation processes that `cargo xtask test` runs in the background. Dropping this value
 /// kills them.
@@ -36,13 +43,17 @@ impl Background {
         clippy.arg(workspace.target_dir().join("clippy"));
         clippy.args(["--config", "build.incremental=false", "--", "-D", "warnings"]);
         running.spawn(workspace, "cargo clippy".to_owned(), &clippy)?;
-        let (profile, seeds): (Profile, &str) = match tier {
-            Tier::Default => (Profile::Dev, "100"),
-            Tier::Full => (Profile::Ci, "10000"),
-        };
-        for engine in SIMULATIONS {
+        for (engine, few, many) in SIMULATIONS {
+            let (profile, seeds) = match tier {
+                Tier::Default => (Profile::Dev, few),
+                Tier::Full => (Profile::Ci, many),
+            };
             let mut sim: Command = Command::new(workspace.bin_dir(profile).join("sim"));
-            running.spawn(workspace, format!("sim {engine}"), sim.args([engine, "--seeds", seeds]))?;
+            running.spawn(
+                workspace,
+                format!("sim {engine}"),
+                sim.args([engine, "--seeds", &seeds.to_string()]),
+            )?;
         }
         Ok(running)
     }

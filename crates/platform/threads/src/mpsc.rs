@@ -120,6 +120,7 @@ mod tests {
         drop(sender);
         assert_eq!(Vec::from_iter(receiver.try_iter()), [2, 3]);
         assert_eq!(receiver.recv_timeout(Duration::MAX), Err(RecvTimeoutError::Disconnected));
-        assert_eq!(channel().0.send(1), Err(SendError(1)));
+        let (sender, _) = channel();
+        assert_eq!(sender.send(1), Err(SendError(1)));
     }
 }

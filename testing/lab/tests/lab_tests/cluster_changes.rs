@@ -253,7 +253,7 @@ fn on_corosync_a_new_node_is_learnt_and_the_expected_votes_can_be_lowered() {
     ["b", "c"].into_iter().for_each(|server| lab.fault(&["kill", server]));
     lab.wait_until(TIMEOUT, "a", &format!("! {RUNS}"));
     let advised = advised_command(&lab, "a", "cluster-no-quorum", "1 of the 2 votes");
-    lab.inside("a", &format!("{advised} && corosync-quorumtool -e 1"));
+    lab.inside("a", &advised);
     lab.wait_until(TIMEOUT, "a", RUNS);
 }
 

@@ -7,7 +7,7 @@ use cluster_node::Daemon;
 use conf::Sources;
 use observe::{Condition, Severity};
 
-use super::World;
+use super::{World, others};
 use crate::cluster::faults::{Faulty, heal_network};
 use crate::hosts::{Layout, WITNESS_AT, node_name};
 use crate::world::{MS, S};
@@ -48,7 +48,9 @@ pub fn expect_service(world: &mut World, nodes: &[usize], adviser: Option<usize>
     let (mut outage, mut followed) = (await_service(world, nodes, patience), Vec::new());
     for at in std::iter::repeat_n(adviser, ADVICE_ROUNDS).flatten() {
         if outage.is_some() && world.fault.is_none() {
-            follow_advice(world, at, &mut followed);
+            // A node that is sick without the others noticing says so itself.
+            let mut advisers = std::iter::once(at).chain(others(world, at));
+            advisers.any(|at| follow_advice(world, at, &mut followed));
             outage = await_service(world, nodes, bound(world));
         }
     }
@@ -83,7 +85,8 @@ fn machine_named(name: &str) -> usize {
 }
 
 /// Runs the commands of the first condition that names any which changes something, unless they have been `followed`.
-fn follow_advice(world: &mut World, at: usize, followed: &mut Vec<String>) {
+/// Returns whether there was one.
+fn follow_advice(world: &mut World, at: usize, followed: &mut Vec<String>) -> bool {
     let mut all = conditions(world, at);
     all.retain(|(_, condition)| !followed.contains(&condition.action));
     all.sort_by_key(|(_, condition)| std::cmp::Reverse(condition.severity));
@@ -122,9 +125,11 @@ fn follow_advice(world: &mut World, at: usize, followed: &mut Vec<String>) {
             has_acted = true;
         }
         if has_acted {
-            return followed.push(action);
+            followed.push(action);
+            return true;
         }
     }
+    false
 }
 
 /// An honest administrator turns the nodes off first.

@@ -1,8 +1,10 @@
 //! Episodes in which the healthy nodes must go on while others are sick or dead.
 
+use cluster_api::membership::Request;
 use cluster_conf::DLM_PORT;
+use cluster_node::{Daemon, RECORD_FORMAT};
 
-use super::administrator::{configure, expect_service, stop_daemon};
+use super::administrator::{configure, expect_service, stop_daemon, tell_membership};
 use super::plan::Fencing;
 use super::{World, isolate, others, random_node};
 use crate::cluster::faults::Faulty;
@@ -24,9 +26,11 @@ enum Sickness {
     StopFails,
     /// In maintenance mode, it stops its daemon at the moment when it is cut off.
     LeavesUnheard,
+    /// It is upgraded while watchdog fencing is turned off, and cut off before that is turned on again.
+    UpgradesUnwatched,
 }
 
-const SICKNESSES: [Sickness; 15] = [
+const SICKNESSES: [Sickness; 16] = [
     Sickness::Dead,
     Sickness::CutOff,
     Sickness::Frozen,
@@ -42,12 +46,14 @@ const SICKNESSES: [Sickness; 15] = [
     Sickness::OtherToken,
     Sickness::StopFails,
     Sickness::LeavesUnheard,
+    Sickness::UpgradesUnwatched,
 ];
 
 /// One node falls sick, and the database fails twice meanwhile. It must be recovered each time.
 pub fn afflict_one_node(world: &mut World) {
     let (sickness, plan) = (world.rng.pick(&SICKNESSES), world.workload.plan);
-    let is_about_database = matches!(sickness, Sickness::StopFails | Sickness::LeavesUnheard);
+    let is_about_database =
+        matches!(sickness, Sickness::StopFails | Sickness::LeavesUnheard | Sickness::UpgradesUnwatched);
     let sick = world
         .workload
         .services
@@ -60,7 +66,11 @@ pub fn afflict_one_node(world: &mut World) {
     let is_ambiguous = healthy.len() == 1
         && matches!(
             sickness,
-            Sickness::CutOff | Sickness::Filtered(_) | Sickness::LeavesUnheard | Sickness::Frozen
+            Sickness::CutOff
+                | Sickness::Filtered(_)
+                | Sickness::LeavesUnheard
+                | Sickness::UpgradesUnwatched
+                | Sickness::Frozen
         );
     let required = if is_ambiguous { &[][..] } else { &healthy };
     world.workload.services.protect(required, false);
@@ -69,14 +79,21 @@ pub fn afflict_one_node(world: &mut World) {
         Sickness::StopFails => plan.fencing == Fencing::PowerSwitch || plan.fencing == Fencing::Watchdog,
         _ => plan.survives_a_loss(&world.layout),
     };
+    let fencings = world.workload.fencings;
     afflict(world, sick, sickness, healthy[0]);
     for _ in 0..2 {
-        if !matches!(sickness, Sickness::StopFails) {
+        if !matches!(sickness, Sickness::StopFails | Sickness::UpgradesUnwatched) {
             world.workload.services.break_database(false);
         }
         expect_service(world, required, (!is_automatic).then_some(healthy[0]));
         let pause = world.rng.within(0, 15 * S);
         world.run_for(pause);
+    }
+    if matches!(sickness, Sickness::Filtered(_))
+        && healthy.len() > 1
+        && world.workload.fencings > fencings + 1
+    {
+        world.fault.get_or_insert(format!("{sick} is fenced again after it has booted"));
     }
     if matches!(sickness, Sickness::OtherKey | Sickness::OtherToken) {
         world.install(sick, &world.layout);
@@ -118,11 +135,23 @@ fn afflict(world: &mut World, at: usize, sickness: Sickness, healthy: usize) {
         }
         Sickness::StopFails => _ = world.workload.services.break_database(true),
         // The witness, or the fencing race, may favour either node of two, which then stays in maintenance.
-        Sickness::LeavesUnheard if world.layout.nodes.len() == 2 => isolate(world, at),
+        Sickness::LeavesUnheard | Sickness::UpgradesUnwatched if world.layout.nodes.len() == 2 => {
+            isolate(world, at)
+        }
+        Sickness::UpgradesUnwatched if world.workload.plan.fencing != Fencing::Watchdog => isolate(world, at),
+        Sickness::UpgradesUnwatched => {
+            configure(world, healthy, "property stonith-watchdog-timeout=0");
+            tell_membership(world, at, Request::Upgrade { reads_format: RECORD_FORMAT });
+            world.run_for(3 * S);
+            isolate(world, at);
+            world.workload.services.break_database(true);
+            world.run_for(6 * world.token_ns());
+            configure(world, healthy, "property stonith-watchdog-timeout=-1");
+        }
         Sickness::LeavesUnheard => {
             configure(world, healthy, "property maintenance-mode=true");
             isolate(world, at);
-            world.rack.spawn_in_daemon(at, cluster_node::Daemon::leave);
+            world.rack.spawn_in_daemon(at, Daemon::leave);
             world.run_for(5 * world.token_ns());
             configure(world, healthy, "property maintenance-mode=false");
         }
@@ -140,11 +169,7 @@ pub fn restart_without_some_nodes(world: &mut World) {
     let (survivor, is_orderly) = (random_node(world), world.rng.chance(30));
     world.trace(|| "the whole cluster goes down".into());
     if is_orderly {
-        world
-            .layout
-            .nodes
-            .iter()
-            .for_each(|at| _ = world.rack.spawn_in_daemon(*at, cluster_node::Daemon::leave));
+        world.layout.nodes.iter().for_each(|at| _ = world.rack.spawn_in_daemon(*at, Daemon::leave));
         world.layout.nodes.clone().into_iter().for_each(|at| stop_daemon(world, at));
     }
     (0..world.machine_count()).for_each(|at| world.power_off(at));

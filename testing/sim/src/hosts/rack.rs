@@ -99,8 +99,7 @@ pub struct Rack {
 
 /// The receiver fails if `process` is killed first.
 fn start<T: 'static>(process: Process, name: &str, work: impl FnOnce() -> T + 'static) -> Receiver<T> {
-    // A task starts with at most 1 KiB of captures.
-    let ((done, result), work) = (channel(), Box::new(work));
+    let (done, result) = channel();
     spawn_in(process, name, move || drop(done.send(work())));
     result
 }

@@ -281,13 +281,13 @@ impl<L: Workload> World<L> {
         let (rack, host) =
             (Arc::clone(&self.rack), Arc::new(SimulatedHost::new(Arc::clone(&self.rack), at, run)));
         let load_time = Duration::from_nanos(self.rng.within(MS, 100 * MS));
-        let record = Box::new(record);
+
         let serve = move |rack: &Rack| -> anyhow::Result<()> {
             threads::sleep(load_time);
             if at == WITNESS_AT {
                 return Ok(WitnessDaemon::open(host, Path::new("/"))?.run(&Shutdown::default())?);
             }
-            let daemon = Daemon::open(host, Mode::Builtin, *record)?;
+            let daemon = Daemon::open(host, Mode::Builtin, record)?;
             rack.machine(at, |machine| machine.daemon = Some(Arc::clone(&daemon)));
             Ok(daemon.run()?)
         };

@@ -4,12 +4,13 @@
 //! Its heartbeats are then ignored, so it is lost like any silent node. That is done only if a quorum remains. Otherwise it is
 //! fenced while it is still a member, so that a fence device that fails costs no member its write lease.
 //!
-//! Nodes that hold a write lease let another one join only after a trial connection.
+//! Nodes that hold a write lease let another one join only after a trial connection. A newcomer makes one too if it would
+//! become their coordinator.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use cluster_engine::Event;
+use cluster_engine::{Event, WriteLease};
 use cluster_format::{Heartbeat, NodeId, QuorumRule, WITNESS};
 
 use super::{Node, State};
@@ -21,6 +22,8 @@ const INTERVAL: Duration = Duration::from_millis(500);
 /// Failures are counted instead of timed, so that a pause of this process does not count.
 const FAILURES_UNTIL_REPORT: u32 = 4;
 const FAILURES_UNTIL_EXCLUSION: u32 = 12;
+/// A coordinator that knows the member to be the sick one has fenced it long before.
+const NEGLECTS_UNTIL_FENCING: u32 = 6 * FAILURES_UNTIL_EXCLUSION;
 
 #[derive(Default)]
 pub(super) struct Exclusions {
@@ -36,6 +39,8 @@ pub(super) struct Exclusions {
     cleared: BTreeSet<NodeId>,
     /// The nodes that this one has fenced, and not connected to since. Corosync lets them back in as they are.
     fenced: BTreeSet<NodeId>,
+    /// The coordinator, and for how many trials it has not connected to this node, although both accept connections.
+    neglected_by: Option<(NodeId, u32)>,
 }
 
 impl Exclusions {
@@ -53,6 +58,7 @@ impl Exclusions {
 
     pub(super) fn install_view(&mut self) {
         self.cleared.clear();
+        self.neglected_by = None;
     }
 
     pub(super) fn retain(&mut self, is_configured: impl Fn(NodeId) -> bool) {
@@ -67,7 +73,11 @@ impl Exclusions {
         let due = FAILURES_UNTIL_EXCLUSION * (1 + 2 * rank);
         let sick: Vec<_> =
             members.iter().filter_map(|node| Some((*node, self.failures.get(node)?.0))).collect();
-        let [(node, count)] = sick[..] else { return None };
+        let (node, count, due) = match (&sick[..], self.neglected_by) {
+            (&[(node, count)], _) => (node, count, due),
+            ([], Some((node, count))) if members.len() == 2 => (node, count, NEGLECTS_UNTIL_FENCING),
+            _ => return None,
+        };
         let is_open = members.len() > 1 && !self.contains(node) && !self.fenced.contains(&node);
         (is_open && count.is_multiple_of(due)).then_some(node)
     }
@@ -78,6 +88,18 @@ impl Exclusions {
 
     fn contains(&self, node: NodeId) -> bool {
         self.is_withdrawn || self.ignored.contains(&node)
+    }
+
+    /// The coordinator, if it has not connected to this node for longer than it takes to exclude one.
+    pub(super) fn neglecting_coordinator(&self) -> Option<NodeId> {
+        self.neglected_by.filter(|(_, count)| *count >= FAILURES_UNTIL_EXCLUSION).map(|(node, _)| node)
+    }
+
+    /// `coordinator` is `None` unless it is neglecting this node in this round.
+    fn record_neglect(&mut self, coordinator: Option<NodeId>) {
+        let before =
+            self.neglected_by.filter(|(node, _)| Some(*node) == coordinator).map_or(0, |(_, count)| count);
+        self.neglected_by = coordinator.map(|node| (node, before.saturating_add(1)));
     }
 
     pub(super) fn reasons(&self) -> impl Iterator<Item = (NodeId, &str)> {
@@ -119,23 +141,28 @@ impl Exclusions {
 }
 
 impl Node {
-    /// Returns a heartbeat unless it is to be ignored, or must wait for a trial connection.
-    pub(super) fn screen(&self, state: &mut State, heartbeat: Heartbeat) -> Option<Heartbeat> {
-        let node = heartbeat.from.node;
+    /// The event for a heartbeat, which may have to be ignored, or to wait for a trial connection.
+    pub(super) fn screen(&self, state: &mut State, heartbeat: Heartbeat) -> Event {
+        let (from, has_written) = (heartbeat.from, heartbeat.has_written());
+        let node = from.node;
+        // This node would become the coordinator of a working cluster, and then be fenced if it reaches no member.
+        let would_lead = has_written && self.id < node && state.write_lease == WriteLease::default();
         let is_applicant = node != WITNESS
             && state.backend.rule().lists(node)
             && !heartbeat.is_leaving
-            && state.write_lease.until > now()
+            && (state.write_lease.until > now() || would_lead)
             && !state.backend.is_reachable(node)
             && !state.member_ids().contains(&node)
             && !state.exclusions.cleared.contains(&node);
-        if state.exclusions.contains(node) || !is_applicant {
-            return (!state.exclusions.contains(node)).then_some(heartbeat);
+        if state.exclusions.contains(node) {
+            return Event::Timeout;
+        } else if !is_applicant {
+            return Event::Heartbeat(heartbeat);
         }
         if state.exclusions.applicants.insert(node, heartbeat).is_none() {
             self.changed.notify_all();
         }
-        None
+        if would_lead { Event::Overheard { from, has_written } } else { Event::Timeout }
     }
 
     /// Watches the connections between the coordinator and the members, until the shutdown flag is set.
@@ -156,6 +183,9 @@ impl Node {
                 state.backend.builtin().is_some(),
             );
             state.exclusions.fenced.retain(|node| !members.contains(node) || failed.contains_key(node));
+            let coordinator = state.backend.view().id.coordinator.node;
+            let is_neglecting = coordinator != self.id && probed.contains(&coordinator) && failed.is_empty();
+            state.exclusions.record_neglect(is_neglecting.then_some(coordinator));
             state.exclusions.record(failed);
             // Corosync would keep the node a member.
             if is_builtin && state.exclusions.decide(&members, &rule, has_witness) {
@@ -275,6 +305,18 @@ mod tests {
                 exclusions.victim(&[1, 2]).is_some_and(|victim| failed == [victim])
             });
             assert_eq!(first, round.map(|round| round * FAILURES_UNTIL_EXCLUSION));
+        }
+    }
+
+    #[test]
+    fn one_of_two_fences_a_coordinator_that_never_connects_to_it() {
+        for (members, round) in [(&[1, 2][..], Some(NEGLECTS_UNTIL_FENCING)), (&[1, 2, 3], None)] {
+            let mut exclusions = Exclusions::of_member(2);
+            let first = (1..200).find(|_| {
+                exclusions.record_neglect(Some(1));
+                exclusions.victim(members) == Some(1)
+            });
+            assert_eq!((first, exclusions.neglecting_coordinator()), (round, Some(1)));
         }
     }
 

@@ -24,9 +24,7 @@ impl Node {
             }
             for event in events {
                 let event = match event {
-                    Event::Heartbeat(heartbeat) => {
-                        self.screen(&mut state, heartbeat).map_or(Event::Timeout, Event::Heartbeat)
-                    }
+                    Event::Heartbeat(heartbeat) => self.screen(&mut state, heartbeat),
                     other => other,
                 };
                 self.handle_locked(&mut state, event);

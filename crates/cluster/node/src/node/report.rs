@@ -122,6 +122,9 @@ impl State {
             if let Some((_, why)) = self.exclusions.reasons().find(|(node, _)| *node == id) {
                 let reason = format!("no TCP connection to {name} at {why}");
                 subject.raise_for(&condition::CLUSTER_NODE_UNCONNECTED, name, reason);
+            } else if self.exclusions.neglecting_coordinator() == Some(id) {
+                let reason = format!("no TCP connection from the coordinator {name} arrives");
+                subject.raise_for(&condition::CLUSTER_NODE_UNCONNECTED, name, reason);
             }
         }
         for (node, terms) in self.backend.builtin().iter().flat_map(|own| own.differing_nodes()) {
@@ -182,7 +185,7 @@ fn why_no_lease(status: &Status, state: &State, absent: &str) -> String {
     } else if absent.is_empty() {
         "waiting for the members' votes".to_owned()
     } else if let Some(node) = status.nodes.iter().find(|node| !node.is_member && state.is_heard(node.id)) {
-        format!("{} is running, but is no member, and may still be writing", node.name)
+        format!("{} may still be writing: it is running, but is no member", node.name)
     } else if status.is_waiting_for_all {
         format!("after its start, this node waits for {absent} (`wait_for_all`)")
     } else if state.backend.builtin().is_some_and(|own| own.differing_nodes().next().is_some()) {

@@ -49,6 +49,8 @@ pub(super) type Body = Coroutine<Resume, Step, Step>;
 pub(super) struct Suspender(NonNull<Yielder<Resume, Step>>);
 
 pub(super) fn new(work: impl FnOnce() + 'static) -> Body {
+    // A coroutine can start with at most 1 KiB of captures.
+    let work = Box::new(work);
     let stack: DefaultStack = STACKS
         .with_borrow_mut(Vec::pop)
         .unwrap_or_else(|| DefaultStack::new(STACK_BYTES).expect("there is address space for a stack"));
