@@ -154,6 +154,8 @@ struct State {
     unsaved_view: Option<String>,
     /// Why the witness disk cannot be used.
     witness_problem: Option<String>,
+    /// When it was last read, unless that has failed since.
+    witness_read_at: Option<Instant>,
     corosync_problem: Option<String>,
 }
 
@@ -208,6 +210,7 @@ impl Node {
             installed_at: now(),
             unsaved_view: None,
             witness_problem: None,
+            witness_read_at: None,
             corosync_problem: None,
             settings: Arc::new(settings),
         };
@@ -318,8 +321,10 @@ impl Node {
         self.state().witness_problem.clone()
     }
 
+    /// Records the outcome of an access to the witness disk.
     pub fn set_witness_problem(&self, problem: Option<String>) {
-        self.state().witness_problem = problem;
+        let mut state = self.state();
+        (state.witness_read_at, state.witness_problem) = (problem.is_none().then(now), problem);
     }
 
     /// Returns the current membership view, and the weight of this node, which the quorum witness uses to
@@ -473,7 +478,7 @@ impl State {
     /// A quorum disk is asked for its vote only when that is needed.
     fn has_idle_quorum_disk(&self) -> bool {
         witness_disk::device(&self.settings).is_some()
-            && self.witness_problem.is_none()
+            && self.witness_read_at.is_some_and(|at| now().since(at) < self.backend.token() * PATIENCE_TOKENS)
             && self.write_lease.until > now()
     }
 

@@ -7,23 +7,15 @@
 //! Nodes that hold a write lease let another one join only after a trial connection. A newcomer makes one too if it would
 //! become their coordinator.
 
+mod trials;
+
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
-use cluster_engine::{Event, WriteLease};
 use cluster_format::{Heartbeat, NodeId, QuorumRule, WITNESS};
-
-use super::{Node, State};
-use crate::clock::now;
-use crate::shutdown::Shutdown;
-
-const INTERVAL: Duration = Duration::from_millis(500);
 
 /// Failures are counted instead of timed, so that a pause of this process does not count.
 const FAILURES_UNTIL_REPORT: u32 = 4;
 const FAILURES_UNTIL_EXCLUSION: u32 = 12;
-/// A coordinator that knows the member to be the sick one has fenced it long before.
-const NEGLECTS_UNTIL_FENCING: u32 = 6 * FAILURES_UNTIL_EXCLUSION;
 
 #[derive(Default)]
 pub(super) struct Exclusions {
@@ -66,20 +58,33 @@ impl Exclusions {
         self.applicants.retain(|node, _| is_configured(*node));
     }
 
-    /// The member to fence, because it can be neither reached nor excluded. The members take turns, the
-    /// coordinator first. It is this node if that reaches all but itself.
+    /// The other member to fence, because it can be neither reached nor excluded. The members take turns, the coordinator
+    /// first.
     fn victim(&self, members: &[NodeId]) -> Option<NodeId> {
         let rank = members.iter().position(|node| *node == self.me)? as u32;
         let due = FAILURES_UNTIL_EXCLUSION * (1 + 2 * rank);
         let sick: Vec<_> =
             members.iter().filter_map(|node| Some((*node, self.failures.get(node)?.0))).collect();
-        let (node, count, due) = match (&sick[..], self.neglected_by) {
-            (&[(node, count)], _) => (node, count, due),
-            ([], Some((node, count))) if members.len() == 2 => (node, count, NEGLECTS_UNTIL_FENCING),
-            _ => return None,
-        };
-        let is_open = members.len() > 1 && !self.contains(node) && !self.fenced.contains(&node);
+        let [(node, count)] = sick[..] else { return None };
+        let is_open = node != self.me && !self.contains(node) && !self.fenced.contains(&node);
         (is_open && count.is_multiple_of(due)).then_some(node)
+    }
+
+    /// Whether this node has long failed to connect to itself, although it has not withdrawn.
+    fn is_sick(&self) -> bool {
+        !self.is_withdrawn
+            && self.failures.get(&self.me).is_some_and(|(count, _)| *count >= FAILURES_UNTIL_EXCLUSION)
+    }
+
+    /// Whether this is a round in which to act on a coordinator of two that cannot connect to itself: this node, or the other.
+    /// It must be the only node that this one has trouble with.
+    fn doubts_coordinator(&self, members: &[NodeId]) -> bool {
+        let count = match (&Vec::from_iter(&self.failures)[..], self.neglected_by) {
+            ([(node, (count, _))], _) if **node == self.me && members.first() == Some(&self.me) => *count,
+            ([], Some((_, count))) => count,
+            _ => return false,
+        };
+        members.len() == 2 && !self.is_withdrawn && count.is_multiple_of(FAILURES_UNTIL_EXCLUSION)
     }
 
     pub(super) fn is_withdrawn(&self) -> bool {
@@ -140,121 +145,6 @@ impl Exclusions {
     }
 }
 
-impl Node {
-    /// The event for a heartbeat, which may have to be ignored, or to wait for a trial connection.
-    pub(super) fn screen(&self, state: &mut State, heartbeat: Heartbeat) -> Event {
-        let (from, has_written) = (heartbeat.from, heartbeat.has_written());
-        let node = from.node;
-        // This node would become the coordinator of a working cluster, and then be fenced if it reaches no member.
-        let would_lead = has_written && self.id < node && state.write_lease == WriteLease::default();
-        let is_applicant = node != WITNESS
-            && state.backend.rule().lists(node)
-            && !heartbeat.is_leaving
-            && (state.write_lease.until > now() || would_lead)
-            && !state.backend.is_reachable(node)
-            && !state.member_ids().contains(&node)
-            && !state.exclusions.cleared.contains(&node);
-        if state.exclusions.contains(node) {
-            return Event::Timeout;
-        } else if !is_applicant {
-            return Event::Heartbeat(heartbeat);
-        }
-        if state.exclusions.applicants.insert(node, heartbeat).is_none() {
-            self.changed.notify_all();
-        }
-        if would_lead { Event::Overheard { from, has_written } } else { Event::Timeout }
-    }
-
-    /// Watches the connections between the coordinator and the members, until the shutdown flag is set.
-    /// `stuck_peers` returns the members that the lock manager cannot reach, and why.
-    pub fn watch_connections(&self, stuck_peers: impl Fn() -> BTreeMap<NodeId, String>, shutdown: &Shutdown) {
-        while !shutdown.is_set() {
-            let probed = self.nodes_to_probe();
-            let mut failed = stuck_peers();
-            for node in &probed {
-                let addresses = self.state().links.addresses_of(*node);
-                failed.extend(self.channels.probe(&addresses).err().map(|why| (*node, why)));
-            }
-            self.clear_applicants(|node| probed.contains(&node) && !failed.contains_key(&node));
-            let mut state = self.state();
-            let (members, rule) = (state.member_ids(), state.backend.rule().clone());
-            let (has_witness, is_builtin) = (
-                state.backend.has_witness(now()) || state.has_idle_quorum_disk(),
-                state.backend.builtin().is_some(),
-            );
-            state.exclusions.fenced.retain(|node| !members.contains(node) || failed.contains_key(node));
-            let coordinator = state.backend.view().id.coordinator.node;
-            let is_neglecting = coordinator != self.id && probed.contains(&coordinator) && failed.is_empty();
-            state.exclusions.record_neglect(is_neglecting.then_some(coordinator));
-            state.exclusions.record(failed);
-            // Corosync would keep the node a member.
-            if is_builtin && state.exclusions.decide(&members, &rule, has_witness) {
-                tracing::error!(
-                    "ignoring a node's heartbeats until a TCP connection is possible again; see `lockstep status`"
-                );
-            }
-            let may_fence = state.options.is_fencing_enabled
-                && !state.options.is_in_maintenance
-                && state.write_lease.until > now();
-            let victim = state.exclusions.victim(&members).filter(|_| may_fence);
-            drop(state);
-            victim.into_iter().for_each(|node| self.fence_unconnected(node));
-            let all_tried =
-                |state: &mut State| state.exclusions.applicants.keys().all(|node| probed.contains(node));
-            drop(self.wait_while(INTERVAL, all_tried));
-        }
-    }
-
-    fn clear_applicants(&self, has_passed: impl Fn(NodeId) -> bool) {
-        let mut state = self.state();
-        let State { exclusions: Exclusions { applicants, cleared, .. }, links, backend, .. } = &mut *state;
-        let passed: Vec<_> = applicants.extract_if(.., |node, _| has_passed(*node)).collect();
-        applicants.retain(|node, _| links.is_heard(*node, backend.token()));
-        cleared.extend(passed.iter().map(|(node, _)| *node));
-        passed
-            .into_iter()
-            .for_each(|(_, heartbeat)| self.handle_locked(&mut state, Event::Heartbeat(heartbeat)));
-    }
-
-    fn fence_unconnected(&self, node: NodeId) {
-        let Some((_, name)) = self.names().find(|(id, name)| *id == node && self.can_fence(name)) else {
-            return;
-        };
-        tracing::error!(
-            node = name,
-            "fencing a member to which no TCP connection is possible; see `lockstep status`"
-        );
-        let action = self.state().options.fence_action;
-        // A failure is in the fencing history, and the next attempt follows after as many trials.
-        if self.fence_member(&name, action, Duration::ZERO).is_ok() {
-            self.state().exclusions.fenced.insert(node);
-        }
-    }
-
-    pub fn is_withdrawn(&self) -> bool {
-        self.state().exclusions.is_withdrawn()
-    }
-
-    /// The nodes that run but are no members, and those to which this one lacks a connection that resource management needs.
-    fn nodes_to_probe(&self) -> BTreeSet<NodeId> {
-        let state = self.state();
-        let (view, mut nodes) = (state.backend.view().clone(), state.exclusions.ignored.clone());
-        nodes.extend(state.exclusions.is_withdrawn.then_some(self.id));
-        nodes.extend(state.exclusions.applicants.keys());
-        let is_outside =
-            |node: &NodeId| state.backend.is_reachable(*node) && !state.member_ids().contains(node);
-        nodes.extend(state.backend.rule().votes.keys().copied().filter(is_outside));
-        let coordinator: NodeId = view.id.coordinator.node;
-        let needed =
-            view.members.iter().map(|it| it.node).filter(|node| [self.id, *node].contains(&coordinator));
-        nodes.extend(needed.filter(|node| !self.channels.is_linked(&state.links.addresses_of(*node))));
-        if !nodes.is_empty() {
-            nodes.insert(self.id);
-        }
-        nodes
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -295,28 +185,37 @@ mod tests {
     }
 
     #[test]
-    fn one_of_two_is_fenced_only_if_the_other_is_reached_and_the_coordinator_goes_first() {
+    fn one_of_two_fences_the_other_only_if_it_reaches_itself_and_the_coordinator_goes_first() {
         for (me, failed, round) in
-            [(1, vec![2], Some(1)), (2, vec![1], Some(3)), (1, vec![1, 2], None), (1, vec![1], Some(1))]
+            [(1, vec![2], Some(1)), (2, vec![1], Some(3)), (1, vec![1, 2], None), (1, vec![1], None)]
         {
             let mut exclusions = Exclusions::new(me, &QuorumRule::of_equals(2, 0));
             let first = (1..100).find(|_| {
                 record(&mut exclusions, &failed);
-                exclusions.victim(&[1, 2]).is_some_and(|victim| failed == [victim])
+                exclusions.victim(&[1, 2]) == Some(3 - me)
             });
             assert_eq!(first, round.map(|round| round * FAILURES_UNTIL_EXCLUSION));
         }
     }
 
     #[test]
-    fn one_of_two_fences_a_coordinator_that_never_connects_to_it() {
-        for (members, round) in [(&[1, 2][..], Some(NEGLECTS_UNTIL_FENCING)), (&[1, 2, 3], None)] {
-            let mut exclusions = Exclusions::of_member(2);
-            let first = (1..200).find(|_| {
-                exclusions.record_neglect(Some(1));
-                exclusions.victim(members) == Some(1)
+    fn a_coordinator_is_doubted_only_in_a_pair_and_if_nothing_else_fails() {
+        let rows: [(NodeId, &[NodeId], &[NodeId], bool); 6] = [
+            (1, &[1, 2], &[1], true),
+            (1, &[1, 2], &[1, 3], false),
+            (1, &[1, 2, 3], &[1], false),
+            (2, &[1, 2], &[], true),
+            (2, &[1, 2], &[2], false),
+            (2, &[1, 2, 3], &[], false),
+        ];
+        for (me, members, failed, is_doubted) in rows {
+            let mut exclusions = Exclusions::of_member(me);
+            let first = (1..100).find(|_| {
+                exclusions.record_neglect(failed.is_empty().then_some(1));
+                record(&mut exclusions, failed);
+                exclusions.doubts_coordinator(members)
             });
-            assert_eq!((first, exclusions.neglecting_coordinator()), (round, Some(1)));
+            assert_eq!(first, is_doubted.then_some(FAILURES_UNTIL_EXCLUSION), "{me} {members:?} {failed:?}");
         }
     }
 

@@ -46,6 +46,8 @@ pub enum PeerRequest {
     Reload(reload::Step),
     /// Asks the receiver to reset itself. Only a member that has sent `resets_after` knows this.
     Reset(Action),
+    /// Asks a coordinator whether it cannot connect to itself, and is to be fenced.
+    IsSick,
 }
 
 #[derive(Debug, Deserialize, Serialize)]
@@ -57,6 +59,7 @@ pub enum PeerReply {
     Reloaded(reload::StepResult),
     /// The own `resets_after`, for a member that has announced its: it may have forgotten this one in an upgrade.
     Promise(Option<Duration>),
+    IsSick(bool),
     Done,
 }
 
@@ -149,6 +152,7 @@ impl Node {
                 self.reset_self(action);
                 PeerReply::Done
             }
+            PeerRequest::IsSick => PeerReply::IsSick(self.admits_sickness()),
             PeerRequest::Claim(node) => PeerReply::Claim(self.claim(node)),
             PeerRequest::Execute(step) => PeerReply::Executed(self.execute_here(&step)),
             PeerRequest::Direct(order) => PeerReply::Directed(self.direct(&order)),

@@ -13,7 +13,6 @@ use cluster_engine::WriteLease;
 use cluster_format::{Member, NodeId, WITNESS};
 use cluster_sbd::protocol::{Report, Request};
 use observe::{Subject, condition};
-use threads::JoinHandle;
 
 use super::peers::{PeerReply, PeerRequest};
 use crate::clock::now;
@@ -36,7 +35,7 @@ impl Node {
     pub fn report_to_sbd(self: &Arc<Self>, is_stopping: impl Fn() -> bool, shutdown: &Shutdown) {
         // Corosync's votes are no leases, so they do not say when a lost node has noticed its loss.
         let Some(me) = self.state().backend.builtin().map(|own| own.me()) else { return };
-        let (mut announcer, mut is_urgent) = (None, false);
+        let (mut is_announcing, mut is_urgent) = (false, false);
         while !shutdown.is_set() {
             let is_stopping = is_stopping();
             let (report, may_promise) = self.state().health(is_stopping);
@@ -49,16 +48,15 @@ impl Node {
             let timeout = status.as_ref().and_then(|status| status.resets_after).filter(|_| may_promise);
             timeout.into_iter().for_each(|timeout| promises.insert(me, timeout));
             promises.retain(|member| state.is_member_or_lost(member));
-            if promises.of(me).is_some() && announcer.is_none() {
+            if promises.of(me).is_some() && !std::mem::replace(&mut is_announcing, true) {
                 let (node, shutdown) = (Arc::clone(self), shutdown.clone());
-                announcer =
-                    Some(threads::spawn_joinable("promise", move || node.announce_promise(&shutdown)));
+                // A hung peer can block it for longer than the watchdog waits, so it is not awaited.
+                threads::spawn(move || node.announce_promise(&shutdown));
             }
             (state.fencing.promises, state.fencing.sbd) = (promises, status);
             drop(state);
             threads::sleep(self.heartbeat_interval().min(INTERVAL_MAX));
         }
-        announcer.into_iter().for_each(JoinHandle::join);
     }
 
     /// Every message between fencers carries the sender's promise. This one is known to all releases, and has no effect.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use cluster_controller::{Extent, Halt, Task, kept_without_quorum, limits, primitive_id};
 use cluster_manager_api::{Condition, Instance, Level, Reply, Report, Request};
-use cluster_model::{Call, ClusterOptions, Configuration, NoQuorumPolicy, Primitive, Takeover};
+use cluster_model::{Call, ClusterOptions, Configuration, NoQuorumPolicy, Primitive, Takeover, exit_code};
 use threads::{Instant, JoinHandle};
 
 use super::{ResourceService, State};
@@ -138,7 +138,7 @@ impl ResourceService {
         kept: BTreeSet<String>,
     ) {
         let own_name: &str = self.node.own_name();
-        let mut notified: BTreeSet<String> = BTreeSet::new();
+        let (mut notified, mut given_up) = (BTreeSet::<String>::new(), BTreeSet::new());
         let mut state = self.state();
         (state.is_halting, state.halts) = (true, state.halts + 1);
         let mut halt: Halt = Halt::new(own_name, state.halts, extent, kept.clone());
@@ -158,14 +158,15 @@ impl ResourceService {
                 // A disk that waits for a lost peer would keep its users from stopping.
                 if let Some(mut call) = call {
                     call.meta.insert("notify_is_halt".to_owned(), "true".to_owned());
-                    self.call_agent(call);
+                    given_up
+                        .extend((self.call_agent(call).exit_code == exit_code::SUCCESS).then(|| id.clone()));
                 }
                 notified.insert(id);
                 state = self.state();
                 continue;
             }
             // Other users of DRBD may need the lease to stop.
-            if state.knows_all_mirrors() {
+            if state.are_mirrors_harmless(&given_up) {
                 self.node.resume_drbd_lease(self.node.membership().evictions);
             }
             let tasks: Vec<Task> = halt.advance(&mut state.executor, now());
@@ -200,16 +201,13 @@ impl ResourceService {
 }
 
 impl State {
-    /// Whether every resource of `ocf:lockstep:drbd` has been probed.
-    fn knows_all_mirrors(&self) -> bool {
+    /// Whether no resource of `ocf:lockstep:drbd` can write here. Those in `given_up` fail their I/O.
+    fn are_mirrors_harmless(&self, given_up: &BTreeSet<String>) -> bool {
         let is_mirror =
             |own: &&Primitive| own.agent.name == "drbd" && own.agent.provider.as_deref() == Some("lockstep");
+        let is_demoted = |own: &Instance| own.condition == Condition::Good && own.at_most() < Level::Promoted;
         let (report, mut mirrors) =
             (self.executor.report(), self.cib.configuration().primitives().filter(is_mirror));
-        mirrors.all(|mirror| {
-            report
-                .get(&mirror.id)
-                .is_some_and(|own| own.condition != Condition::Unknown && own.running.is_none())
-        })
+        mirrors.all(|mirror| given_up.contains(&mirror.id) || report.get(&mirror.id).is_some_and(is_demoted))
     }
 }
