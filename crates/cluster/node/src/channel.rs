@@ -44,7 +44,7 @@ pub struct Channel {
 pub struct Link {
     socket: Arc<dyn Socket>,
     peer: IpAddr,
-    is_local: bool,
+
     uses_tls: bool,
     mode: Mode,
 }
@@ -99,6 +99,18 @@ impl Channels {
         self.handshake(socket, Side::Client, None)
     }
 
+    /// Both ends of a channel within this daemon. It works whatever the firewall and the certificates do.
+    ///
+    /// # Errors
+    /// If no descriptor is left.
+    pub fn local(&self) -> io::Result<[Channel; 2]> {
+        let (codec, [client, server]) = (Arc::new(self.codec.without_key()), self.network.pair()?);
+        Ok([(client, Side::Client), (server, Side::Server)].map(|(socket, side)| {
+            let (to, from) = frames::split(Connection::in_clear(socket), &codec, &[], side, None);
+            Channel { to, from, mode: Mode::Off }
+        }))
+    }
+
     /// Performs the handshake on an accepted connection.
     ///
     /// # Errors
@@ -146,27 +158,22 @@ impl Channels {
     pub fn register(&self, channel: &Channel) -> io::Result<Arc<Link>> {
         let socket = Arc::clone(channel.to.socket());
         let peer = socket.peer_address()?.ip().to_canonical();
-        let is_local: bool = peer == socket.local_address()?.ip().to_canonical();
+
         let link: Arc<Link> =
-            Arc::new(Link { socket, peer, is_local, uses_tls: channel.to.uses_tls(), mode: channel.mode });
+            Arc::new(Link { socket, peer, uses_tls: channel.to.uses_tls(), mode: channel.mode });
         self.links.lock().unwrap_or_else(PoisonError::into_inner).push(Arc::downgrade(&link));
         Ok(link)
     }
 
-    fn all_links(&self) -> Vec<Arc<Link>> {
+    fn links(&self) -> Vec<Arc<Link>> {
         let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
         links.retain(|link| link.strong_count() > 0);
         links.iter().filter_map(Weak::upgrade).collect()
     }
 
-    /// The registered channels to other nodes.
-    fn links(&self) -> Vec<Arc<Link>> {
-        self.all_links().into_iter().filter(|link| !link.is_local).collect()
-    }
-
     /// Whether a registered channel leads to one of these addresses.
     pub fn is_linked(&self, addresses: &[SocketAddr]) -> bool {
-        self.all_links().iter().any(|link| addresses.iter().any(|address| address.ip() == link.peer))
+        self.links().iter().any(|link| addresses.iter().any(|address| address.ip() == link.peer))
     }
 
     /// Makes a trial connection to one of a node's addresses.

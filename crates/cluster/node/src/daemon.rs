@@ -91,7 +91,10 @@ const THREADS: [(&str, Work); 10] = [
     ("timers", |it| it.resources.keep_time(&it.shutdown)),
     ("alerts", |it| it.resources.alert_of_nodes(&it.shutdown)),
     ("lockspaces", |it| it.resources.report_lockspaces(&it.shutdown)),
-    ("coordinator", |it| Coordinator::new(Arc::clone(&it.node), Arc::clone(&it.channels)).run(&it.shutdown)),
+    ("coordinator", |it| {
+        Coordinator::new(Arc::clone(&it.node), Arc::clone(&it.channels), Arc::clone(&it.resources))
+            .run(&it.shutdown)
+    }),
 ];
 
 /// The threads that a hung disk, coordinator or peer can block, and that are therefore never awaited.

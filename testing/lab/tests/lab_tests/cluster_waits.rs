@@ -263,9 +263,17 @@ fn a_member_with_a_filtered_port_is_excluded_until_it_opens() {
         return;
     }
     let lab = start("filtered", 3, "c", "property stonith-enabled=false");
-    for sick in ["b", "a"] {
-        let filter =
-            |action: &str| lab.inside(sick, &format!("iptables {action} INPUT -p tcp --dport 5405 -j DROP"));
+    // The coordinator needs no incoming connection.
+    lab.inside("a", "iptables -A INPUT -p tcp --dport 5405 -j DROP");
+    recovers(&lab, "c");
+    lab.inside("a", "iptables -D INPUT -p tcp --dport 5405 -j DROP");
+    for (sick, chains) in [("b", "INPUT"), ("a", "INPUT OUTPUT")] {
+        let filter = |action: &str| {
+            lab.inside(
+                sick,
+                &format!("for c in {chains}; do iptables {action} $c -p tcp --dport 5405 -j DROP; done"),
+            )
+        };
         filter("-A");
         await_members(&lab, "c", 2);
         let advice =

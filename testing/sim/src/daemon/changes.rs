@@ -1,6 +1,6 @@
 //! Episodes in which the administrator changes a healthy cluster, which must cause no outage.
 
-use cluster_api::membership::Request;
+use cluster_api::membership::{Reply, Request};
 use cluster_manager_api::{self as manager, Adjustment};
 use cluster_node::RECORD_FORMAT;
 
@@ -46,7 +46,11 @@ fn reload(world: &mut World, at: usize, layout: Layout) {
         && !world.kept_off.is_empty()
         && world.layout.nodes.len() <= 3;
     distribute(world, layout);
-    if needs_disk {
+    // The survivor's renewal may overwrite the new record.
+    for _ in 0..3 {
+        if !needs_disk || !has_lease(world, at) {
+            break;
+        }
         world.format_quorum_disk();
         world.run_for(world.token_ns() * 11 / 10);
     }
@@ -55,6 +59,11 @@ fn reload(world: &mut World, at: usize, layout: Layout) {
     }
     world.layout.nodes.clone().into_iter().for_each(|node| world.boot_after(0, node));
     renew_witness(world);
+}
+
+fn has_lease(world: &mut World, at: usize) -> bool {
+    let status = world.ask(at, |daemon| daemon.handle_membership_request(Request::Status));
+    matches!(status, Some(Reply::Status(status)) if status.write_lease_ms.is_some())
 }
 
 fn renew_witness(world: &mut World) {

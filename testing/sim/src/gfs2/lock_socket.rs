@@ -65,10 +65,6 @@ impl Socket for LockSocket {
         Err(ErrorKind::Unsupported.into())
     }
 
-    fn local_address(&self) -> io::Result<SocketAddr> {
-        Err(ErrorKind::Unsupported.into())
-    }
-
     fn peer_address(&self) -> io::Result<SocketAddr> {
         Err(ErrorKind::Unsupported.into())
     }

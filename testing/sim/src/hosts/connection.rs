@@ -255,10 +255,6 @@ impl Socket for End {
         Ok(())
     }
 
-    fn local_address(&self) -> io::Result<SocketAddr> {
-        Ok(self.connection.addresses[self.side])
-    }
-
     fn peer_address(&self) -> io::Result<SocketAddr> {
         Ok(self.connection.addresses[1 - self.side])
     }

@@ -115,6 +115,10 @@ impl Network for SimulatedHost {
         ))
     }
 
+    fn pair(&self) -> io::Result<[Arc<dyn Socket>; 2]> {
+        Ok(self.rack.pair(self.at))
+    }
+
     fn tls(&self) -> &'static NodeTls {
         static WITHOUT_CERTIFICATE: LazyLock<NodeTls> = LazyLock::new(|| NodeTls::new("/nonexistent/tls"));
         &WITHOUT_CERTIFICATE

@@ -170,7 +170,13 @@ impl Rack {
     }
 
     pub fn connect_to_lock_manager(&self, at: usize) -> Option<Arc<dyn Socket>> {
-        let [client, server] = self.wires.with(|wires| wires.pair([(address(at, 0), 0).into(); 2]));
-        self.add_lock_client(at, Arc::new(server)).then(|| Arc::new(client) as Arc<dyn Socket>)
+        let [client, server] = self.pair(at);
+        self.add_lock_client(at, server).then_some(client)
+    }
+
+    pub(super) fn pair(&self, at: usize) -> [Arc<dyn Socket>; 2] {
+        self.wires
+            .with(|wires| wires.pair([(address(at, 0), 0).into(); 2]))
+            .map(|end| Arc::new(end) as Arc<dyn Socket>)
     }
 }

@@ -19,6 +19,9 @@ pub trait Network: Send + Sync {
 
     fn connect(&self, source: Source, target: SocketAddr, timeout: Duration) -> io::Result<Arc<dyn Socket>>;
 
+    /// Both ends of a connection that no firewall sees.
+    fn pair(&self) -> io::Result<[Arc<dyn Socket>; 2]>;
+
     fn tls(&self) -> &'static NodeTls;
 }
 
@@ -66,8 +69,6 @@ pub trait Socket: Send + Sync {
 
     /// Whether closing the socket resets the connection, which frees its port at once.
     fn set_resetting(&self, resets: bool) -> io::Result<()>;
-
-    fn local_address(&self) -> io::Result<SocketAddr>;
 
     fn peer_address(&self) -> io::Result<SocketAddr>;
 

@@ -76,15 +76,10 @@ impl Exclusions {
             && self.failures.get(&self.me).is_some_and(|(count, _)| *count >= FAILURES_UNTIL_EXCLUSION)
     }
 
-    /// Whether this is a round in which to act on a coordinator of two that cannot connect to itself: this node, or the other.
-    /// It must be the only node that this one has trouble with.
+    /// Whether this is a round in which one of two asks its coordinator if that is the sick one.
     fn doubts_coordinator(&self, members: &[NodeId]) -> bool {
-        let count = match (&Vec::from_iter(&self.failures)[..], self.neglected_by) {
-            ([(node, (count, _))], _) if **node == self.me && members.first() == Some(&self.me) => *count,
-            ([], Some((_, count))) => count,
-            _ => return false,
-        };
-        members.len() == 2 && !self.is_withdrawn && count.is_multiple_of(FAILURES_UNTIL_EXCLUSION)
+        members.len() == 2
+            && self.neglected_by.is_some_and(|(_, count)| count.is_multiple_of(FAILURES_UNTIL_EXCLUSION))
     }
 
     pub(super) fn is_withdrawn(&self) -> bool {
@@ -199,23 +194,16 @@ mod tests {
     }
 
     #[test]
-    fn a_coordinator_is_doubted_only_in_a_pair_and_if_nothing_else_fails() {
-        let rows: [(NodeId, &[NodeId], &[NodeId], bool); 6] = [
-            (1, &[1, 2], &[1], true),
-            (1, &[1, 2], &[1, 3], false),
-            (1, &[1, 2, 3], &[1], false),
-            (2, &[1, 2], &[], true),
-            (2, &[1, 2], &[2], false),
-            (2, &[1, 2, 3], &[], false),
-        ];
-        for (me, members, failed, is_doubted) in rows {
-            let mut exclusions = Exclusions::of_member(me);
+    fn a_coordinator_that_does_not_connect_is_reported_and_in_a_pair_doubted() {
+        for (members, round) in [(&[1, 2][..], Some(FAILURES_UNTIL_EXCLUSION)), (&[1, 2, 3], None)] {
+            let mut exclusions = Exclusions::of_member(2);
             let first = (1..100).find(|_| {
-                exclusions.record_neglect(failed.is_empty().then_some(1));
-                record(&mut exclusions, failed);
+                exclusions.record_neglect(Some(1));
                 exclusions.doubts_coordinator(members)
             });
-            assert_eq!(first, is_doubted.then_some(FAILURES_UNTIL_EXCLUSION), "{me} {members:?} {failed:?}");
+            assert_eq!((first, exclusions.neglecting_coordinator()), (round, Some(1)));
+            exclusions.record_neglect(None);
+            assert_eq!(exclusions.neglecting_coordinator(), None);
         }
     }
 

@@ -20,7 +20,7 @@ use threads::mpsc::{Receiver, Sender, channel};
 
 use super::cib::{Cib, version};
 use super::message::{Absent, CoordinatorMessage, MemberMessage, ShutdownReport};
-use super::now;
+use super::{ResourceService, now};
 use crate::channel::{ChannelSender, Channels};
 use crate::node::{AbsenceState, AbsenceStates, MembershipStatus, Node};
 use crate::shutdown::Shutdown;
@@ -38,6 +38,7 @@ const UNSAVED: &str =
 pub struct Coordinator {
     node: Arc<Node>,
     channels: Arc<Channels>,
+    resources: Arc<ResourceService>,
 }
 
 enum Event {
@@ -97,8 +98,8 @@ struct Term<'a> {
 }
 
 impl Coordinator {
-    pub fn new(node: Arc<Node>, channels: Arc<Channels>) -> Self {
-        Self { node, channels }
+    pub fn new(node: Arc<Node>, channels: Arc<Channels>, resources: Arc<ResourceService>) -> Self {
+        Self { node, channels, resources }
     }
 
     /// Coordinates each view that has this node as its coordinator, until the shutdown flag is set.

@@ -3,6 +3,7 @@
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -58,6 +59,10 @@ impl Network for System {
             Source::Address(source) => connect_from(source, target, timeout)?,
             Source::PrivilegedPort => capabilities::connect_from_privileged_port(target, timeout)?,
         })
+    }
+
+    fn pair(&self) -> io::Result<[Arc<dyn Socket>; 2]> {
+        Ok(<[_; 2]>::from(UnixStream::pair()?).map(SystemSocket::shared))
     }
 
     fn tls(&self) -> &'static NodeTls {
@@ -153,10 +158,6 @@ impl Socket for SystemSocket {
 
     fn set_resetting(&self, resets: bool) -> io::Result<()> {
         Ok(sockopt::set_socket_linger(&self.0, resets.then_some(Duration::ZERO))?)
-    }
-
-    fn local_address(&self) -> io::Result<SocketAddr> {
-        Ok(net::getsockname(&self.0)?.try_into()?)
     }
 
     fn peer_address(&self) -> io::Result<SocketAddr> {

@@ -49,9 +49,7 @@ impl Node {
                 let addresses = self.state().links.addresses_of(*node);
                 failed.extend(self.channels.probe(&addresses).err().map(|why| (*node, why)));
             }
-            // A newcomer that cannot reach itself could not coordinate the node that it lets in.
-            let is_fit = !failed.contains_key(&self.id) || self.write_lease_deadline_ns().is_some();
-            self.clear_applicants(|node| is_fit && probed.contains(&node) && !failed.contains_key(&node));
+            self.clear_applicants(|node| probed.contains(&node) && !failed.contains_key(&node));
             let mut state = self.state();
             let (members, rule) = (state.member_ids(), state.backend.rule().clone());
             let (has_witness, is_builtin) = (
@@ -95,19 +93,14 @@ impl Node {
             .for_each(|(_, heartbeat)| self.handle_locked(&mut state, Event::Heartbeat(heartbeat)));
     }
 
-    /// Asks a coordinator whether it cannot work, and may be fenced. Its member's copy of the CIB may be out of date.
+    /// Asks a coordinator whether it cannot even connect to itself, and may be fenced. Its member's copy of the CIB may be out of date.
     fn is_sick(&self, coordinator: Member) -> bool {
-        if coordinator.node == self.id {
-            return self.admits_sickness();
-        }
         matches!(self.receive(self.send(coordinator, PeerRequest::IsSick)), Some(PeerReply::IsSick(true)))
     }
 
     pub(in crate::node) fn admits_sickness(&self) -> bool {
         let state = self.state();
-        state.exclusions.is_sick()
-            && state.may_fence_members()
-            && !self.channels.is_linked(&state.links.addresses_of(self.id))
+        state.exclusions.is_sick() && state.may_fence_members()
     }
 
     fn fence_unconnected(&self, node: NodeId) {
@@ -139,9 +132,13 @@ impl Node {
             |node: &NodeId| state.backend.is_reachable(*node) && !state.member_ids().contains(node);
         nodes.extend(state.backend.rule().votes.keys().copied().filter(is_outside));
         let coordinator: NodeId = view.id.coordinator.node;
-        let needed =
-            view.members.iter().map(|it| it.node).filter(|node| [self.id, *node].contains(&coordinator));
+        let needed = view
+            .members
+            .iter()
+            .map(|it| it.node)
+            .filter(|node| *node != self.id && [self.id, *node].contains(&coordinator));
         nodes.extend(needed.filter(|node| !self.channels.is_linked(&state.links.addresses_of(*node))));
+        // A failure to connect to itself tells this node that it is the sick one.
         if !nodes.is_empty() {
             nodes.insert(self.id);
         }

@@ -8,8 +8,9 @@ use std::time::Duration;
 use threads::mpsc::Sender;
 
 use super::{Coordinator, Event, POLL_INTERVAL};
-use crate::channel::{Channel, Channels, Link};
+use crate::channel::{Channel, Channels};
 use crate::node::MembershipStatus;
+use crate::resources::ResourceService;
 use crate::resources::message::{CoordinatorMessage, WireViewId, wire_view_id};
 use crate::shutdown::Shutdown;
 
@@ -25,15 +26,19 @@ impl Coordinator {
         let view: WireViewId = wire_view_id(membership.view);
         for name in membership.members.keys() {
             let (name, node, channels) = (name.clone(), Arc::clone(&self.node), Arc::clone(&self.channels));
-            let (inbox, is_over) = (inbox.clone(), is_over.clone());
+            let (resources, inbox, is_over) = (Arc::clone(&self.resources), inbox.clone(), is_over.clone());
             threads::spawn(move || {
                 for attempt in (0_usize..).take_while(|_| !is_over.is_set()) {
                     // A reload may have changed them.
                     let addresses = node.membership().members.remove(&name).unwrap_or_default();
                     let address = attempt.checked_rem(addresses.len()).map(|link| addresses[link]);
                     // Only the membership protocol decides that an unreachable member is lost.
-                    let ended =
-                        address.map_or(Ok(()), |address| follow(&name, address, &channels, view, &inbox));
+                    let ended = if name == node.own_name() {
+                        follow_local(&name, &resources, &channels, view, &inbox)
+                    } else {
+                        address
+                            .map_or(Ok(()), |address| follow_remote(&name, address, &channels, view, &inbox))
+                    };
                     let is_refused: bool = ended.is_err_and(|why| tls::Error::within(&why).is_some());
                     threads::sleep(if is_refused { TLS_RETRY_INTERVAL } else { RECONNECT_INTERVAL });
                 }
@@ -53,18 +58,33 @@ impl Coordinator {
     }
 }
 
-/// Connects to a member, and passes on its messages until the connection ends.
-fn follow(
+fn follow_remote(
     name: &str,
     address: SocketAddr,
-    channels: &Arc<Channels>,
+    channels: &Channels,
     view: WireViewId,
     inbox: &Sender<Event>,
 ) -> io::Result<()> {
-    let channel: Channel = channels.connect(address)?;
-    let _link: Arc<Link> = channels.register(&channel)?;
-    let Channel { mut to, mut from, .. } = channel;
-    to.send(&CoordinatorMessage::Hello(view))?;
+    let mut channel = channels.connect(address)?;
+    let _link = channels.register(&channel)?;
+    channel.to.send(&CoordinatorMessage::Hello(view))?;
+    follow(name, channel, inbox)
+}
+
+fn follow_local(
+    name: &str,
+    resources: &Arc<ResourceService>,
+    channels: &Channels,
+    view: WireViewId,
+    inbox: &Sender<Event>,
+) -> io::Result<()> {
+    let ([own, theirs], resources) = (channels.local()?, Arc::clone(resources));
+    threads::spawn(move || drop(resources.obey(view, theirs)));
+    follow(name, own, inbox)
+}
+
+/// Passes on a member's messages until the connection ends.
+fn follow(name: &str, Channel { to, mut from, .. }: Channel, inbox: &Sender<Event>) -> io::Result<()> {
     let closed = |_| io::Error::from(io::ErrorKind::ConnectionAborted);
     inbox.send(Event::Connected(name.to_owned(), to)).map_err(closed)?;
     while let Ok(message) = from.receive() {

@@ -13,7 +13,7 @@ use threads::MutexGuard;
 use threads::mpsc::{Receiver, Sender, channel};
 
 use super::{ResourceService, SAVE_TIMEOUT, State};
-use crate::channel::{Channel, ChannelSender, Link};
+use crate::channel::{Channel, ChannelSender};
 use crate::host::{Listener, Socket};
 use crate::node::MembershipStatus;
 use crate::resources::cib::Cib;
@@ -106,13 +106,18 @@ impl ResourceService {
     }
 
     fn serve(self: &Arc<Self>, mut channel: Channel) -> io::Result<()> {
-        let view: WireViewId = match channel.from.receive()? {
-            CoordinatorMessage::Hello(view) => view,
-            CoordinatorMessage::Fencer(message) => return self.node.serve_fencer(message, channel.to),
-            _ => return Ok(()),
-        };
-        let _link: Arc<Link> = self.channels.register(&channel)?;
-        let Channel { to, mut from, .. } = channel;
+        match channel.from.receive()? {
+            CoordinatorMessage::Hello(view) => {
+                let _link = self.channels.register(&channel)?;
+                self.obey(view, channel)
+            }
+            CoordinatorMessage::Fencer(message) => self.node.serve_fencer(message, channel.to),
+            _ => Ok(()),
+        }
+    }
+
+    /// Follows the coordinator of `view` until the channel or the view ends.
+    pub fn obey(self: &Arc<Self>, view: WireViewId, Channel { to, mut from, .. }: Channel) -> io::Result<()> {
         from.clear_read_timeout()?;
         let mut membership: MembershipStatus = self.node.membership();
         if wire_view_id(membership.view) != view {
