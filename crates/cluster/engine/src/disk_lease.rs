@@ -28,6 +28,8 @@ pub struct DiskLease {
     last_read: Option<LastRead>,
     /// The membership views that held the witness disk's lease before this node claimed it.
     former_holders: ViewHistory,
+    /// A record that tells of no eviction, because this node has had a write lease since it was written.
+    outdated: Option<LeaseRecord>,
     state: LeaseState,
 }
 
@@ -54,7 +56,14 @@ enum LeaseState {
 impl DiskLease {
     /// Creates the lease state machine of a node that has not read the witness disk yet.
     pub fn new(config: Config, me: Member) -> Self {
-        Self { config, me, last_read: None, former_holders: ViewHistory::default(), state: LeaseState::Idle }
+        Self {
+            config,
+            me,
+            last_read: None,
+            former_holders: ViewHistory::default(),
+            outdated: None,
+            state: LeaseState::Idle,
+        }
     }
 
     /// Processes the lease `record` that was read from the witness disk by a read that started at `began`.
@@ -104,12 +113,19 @@ impl DiskLease {
         let expiry = lease_duration * if record.is_held { 1 } else { 2 } + self.claim_backoff(weight);
         let is_free = began.since(since) >= expiry;
         let former = match record {
+            _ if self.outdated == Some(record) => ViewHistory::default(),
             _ if record.view == view.id || record == LeaseRecord::default() => record.former_holders,
             LeaseRecord { is_held: true, view, .. } => record.former_holders.with(view),
             // The claim may have been a late write that overwrote an actual holder's record.
             _ => record.former_holders.with(unknown_view(view, now)),
         };
         (is_free.then_some(LeaseRecord { is_held: false, ..next(former) }), None)
+    }
+
+    /// Says that this node holds a write lease now, after the latest read. Whichever views have held the disk before, it has not
+    /// missed their writes.
+    pub fn note_write_lease(&mut self) {
+        self.outdated = self.last_read.map(|read| read.record);
     }
 
     /// Processes the completed write of a record from [`DiskLease::handle_read`]. Returns the disk's vote if

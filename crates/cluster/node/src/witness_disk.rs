@@ -129,6 +129,9 @@ fn renew(disk: &WitnessDisk, lease: &mut DiskLease, node: &Node) -> Result<(), R
     let record = disk.read()?;
     let (view, weight) = node.view();
     let (write, vote) = lease.handle_read(began, now(), record, &view, weight);
+    if node.membership().has_write_lease {
+        lease.note_write_lease();
+    }
     vote.into_iter().for_each(|vote| node.take_vote(vote));
     if let Some(record) = write {
         disk.write(&record)?;

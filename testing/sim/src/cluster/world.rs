@@ -271,6 +271,7 @@ impl World {
     ) {
         let machine = &mut self.machines[at];
         let (now, incarnation) = (machine.now(), machine.incarnation);
+        let has_lease = machine.writes_in().is_some();
         let Daemon::Node(node) = &machine.daemon else { return };
         let (view, lease) =
             (node.view(), machine.disk_lease.as_mut().expect("every node has one with a disk"));
@@ -278,6 +279,9 @@ impl World {
             Some(record) => (None, lease.handle_write(record, now, view)),
             None => lease.handle_read(began, now, found, view, 0),
         };
+        if has_lease && written.is_none() {
+            lease.note_write_lease();
+        }
         if let Some(vote) = vote {
             self.drive_node(at, Event::Heartbeat(vote));
         }

@@ -139,6 +139,7 @@ pub fn confirm_off(world: &mut World, at: usize, nodes: &[usize]) {
         world.power_off(node);
     }
     nodes.iter().for_each(|node| _ = tell_membership(world, at, membership::Request::Fenced(*node as u32)));
+    world.run_for(POLL_NS);
 }
 
 /// Returns why the request was refused, if it was.
@@ -217,10 +218,7 @@ pub fn restore(world: &mut World) {
         world.run_for(world.token_ns() + S);
         let outage = await_service(world, &nodes, 3 * S);
         let fencing = is_fencing(world).then(|| "a node is still being fenced".to_owned());
-        let Some(trouble) = clean_up(world).or(outage).or(fencing) else {
-            // A claim that was given up stays on the disk, and makes the next holder assume that it was evicted.
-            return world.format_quorum_disk();
-        };
+        let Some(trouble) = clean_up(world).or(outage).or(fencing) else { return };
         if world.time() > end {
             fail(world, format!("all faults have ended, but {trouble}"));
         }

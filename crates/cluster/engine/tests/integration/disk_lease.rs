@@ -57,3 +57,17 @@ fn an_abandoned_claim_does_not_hide_the_former_holder() {
         claim(&mut two, &mut disk, &mut now, &third, |_| false).expect("no other node claims the lease");
     assert!(vote.write_history.views().any(|view| view == first.id), "{vote:?}");
 }
+
+#[test]
+fn a_record_that_is_older_than_a_write_lease_reports_no_former_holder() {
+    let (mut disk, mut now) = (LeaseRecord::default(), Instant(0));
+    let (first, second) = (alone(1, 1), alone(2, 3));
+    claim(&mut DiskLease::new(config(), first.members[0]), &mut disk, &mut now, &first, |record| {
+        record.count > 0
+    });
+    let mut two = DiskLease::new(config(), second.members[0]);
+    two.handle_read(now, now, disk, &second, 1);
+    two.note_write_lease();
+    let vote = claim(&mut two, &mut disk, &mut now, &second, |_| false).unwrap();
+    assert_eq!(vote.write_history, Default::default());
+}
