@@ -254,7 +254,7 @@ impl Executor {
     /// A notification outside any transition, for an active resource that wants them. `phase` is `pre` or `post`.
     pub fn notification(&self, id: &str, phase: &str, action: &str, node: &str) -> Option<Call> {
         let (_, definition) = self.active(Level::Started).find(|(own, _)| *own == id)?;
-        let mut call: Call = definition.call(ActionType::NOTIFY, Duration::ZERO);
+        let mut call = definition.call(ActionType::NOTIFY, Duration::ZERO);
         let meta = [("type", phase), ("operation", action), (&format!("{action}_uname"), node)];
         call.meta.extend(meta.map(|(name, value)| (format!("notify_{name}"), value.to_owned())));
         let primitive = definition.primitive();

@@ -224,7 +224,7 @@ impl Daemon {
         self.node.settings().watchdog.clone()
     }
 
-    /// Whether something runs here that has to be stopped.
+    /// Whether this node runs something that has to be stopped.
     pub(crate) fn is_halting(&self) -> bool {
         self.resources.is_halting()
     }

@@ -68,7 +68,7 @@ impl ClusterTools {
 pub struct LocalNode {
     name: String,
     host_name: String,
-    /// The attribute and the address of the `floating` section that applies here.
+    /// The attribute and the address of the `floating` section that applies to this host.
     floating: Option<(String, String)>,
     /// The resource's other host sections.
     peers: Vec<HostIdentity>,

@@ -158,7 +158,7 @@ impl World {
         self.workload.locks.note_request(link, request);
         self.trace(|| {
             let name = |lock: &u64| self.workload.locks.name(mount, *lock);
-            let what: String = match request {
+            let what = match request {
                 ClientRequest::Lock { lock, mode, flags, .. } => {
                     format!("lock {} {mode:?} {flags:x?}", name(lock))
                 }

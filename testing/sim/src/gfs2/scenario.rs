@@ -246,8 +246,7 @@ fn settle(world: &mut World, token: u64) {
     world.workload.links().filter(|link| link.has_disk_error()).for_each(|link| link.give(Command::Unmount));
     world.workload.site.progress.with(|progress| progress.is_finishing = true);
     begin_round(world);
-    let deadline: u64 =
-        world.time() + SETTLE_TOKENS * token * world.layout.nodes.len() as u64 + SETTLE_CALLS_NS;
+    let deadline = world.time() + SETTLE_TOKENS * token * world.layout.nodes.len() as u64 + SETTLE_CALLS_NS;
     let mut finished: Result<bool, String> = Ok(false);
     while finished == Ok(false) && world.fault.is_none() {
         finished = finish(world, token, deadline);
@@ -257,7 +256,7 @@ fn settle(world: &mut World, token: u64) {
     }
     if let Err(why) = finished {
         trace_state(world);
-        let tasks: String = world.scheduler.describe(None);
+        let tasks = world.scheduler.describe(None);
         world.fault = Some(format!("all faults have ended, but {why}:\n{tasks}"));
     } else if let Err(damage) = audit::check(&world.workload.site) {
         world.fault = Some(format!("the disk is wrong after the last unmount: {}", damage.0));
@@ -271,7 +270,7 @@ fn finish(world: &mut World, token: u64, deadline: u64) -> Result<bool, String> 
     for at in world.layout.nodes.clone() {
         world.mount_after(0, at);
     }
-    let nodes: usize = world.layout.nodes.len();
+    let nodes = world.layout.nodes.len();
     // Silence for this long shows that the scans for unlinked inodes have ended.
     let silence_ns: u64 = (nodes as u64 + GROUPS_MAX) * SCAN_INTERVAL_NS;
     wait(world, token, deadline, "the nodes do not finish their calls", |world| {

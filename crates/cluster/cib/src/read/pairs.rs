@@ -76,7 +76,7 @@ impl<'a> Sets<'a> {
         }
     }
 
-    /// The pairs for a subject. No node's attributes are known here.
+    /// The pairs for a subject, evaluated without node attributes.
     pub fn pairs(&self, reader: &mut Reader<'a>, subject: &Subject<'_>) -> Pairs<'a> {
         let mut pairs: Vec<Pair<'a>> = Vec::new();
         for set in &self.0 {

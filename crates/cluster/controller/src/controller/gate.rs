@@ -79,7 +79,7 @@ impl<'a> Gate<'a> {
         let count =
             |counts: &HashMap<String, usize>, node: &str| counts.get(node).copied().unwrap_or_default();
         let is_within = |count: usize, limit: Option<usize>| limit.is_none_or(|limit| count < limit.max(1));
-        let is_free: bool = if action == ActionType::Monitor {
+        let is_free = if action == ActionType::Monitor {
             self.probing.insert(component);
             count(&self.probes, node) < PROBES_PER_NODE_MAX
         } else {

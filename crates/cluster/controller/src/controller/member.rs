@@ -200,7 +200,7 @@ fn compare(old: &MemberReport, new: &MemberReport, ended: &[Issued]) -> News {
 }
 
 fn has_succeeded(issued: &Issued, before: &Instance, after: &Instance) -> bool {
-    let level: Level = match (issued.task.action_type(), issued.expected_code) {
+    let level = match (issued.task.action_type(), issued.expected_code) {
         // Its effect is an attribute, which ends the transition in any case.
         (None, _) => return !matches!(issued.task, Task::Unfence { .. }),
         (Some(ActionType::Notify), _) => return true,

@@ -159,7 +159,7 @@ impl Ledger {
             self.count_failure(entry, &record, is_ignored);
         }
         let action = ActionType::of(&record.action);
-        let is_activation: bool =
+        let is_activation =
             is_probe(&record) || matches!(action, ActionType::Start | ActionType::MigrateFrom);
         if is_activation || action == ActionType::Reload && !has_failed || self.started.is_none() {
             self.summary.fingerprint = fingerprint(entry.definition.primitive());

@@ -294,7 +294,7 @@ impl LocalResource {
             reason: "Simulated failure".to_owned(),
             ..Outcome::default()
         };
-        let call: Call = definition.call(ActionType::ASYNC_MONITOR, Duration::ZERO);
+        let call = definition.call(ActionType::ASYNC_MONITOR, Duration::ZERO);
         self.monitors.clear();
         self.record(&Running { ticket: None, call, definition, began: now }, &outcome, context, now);
         true

@@ -145,7 +145,7 @@ fn others(status: &Status) -> impl Iterator<Item = &NodeStatus> {
     status.nodes.iter().filter(|node| node.id != status.node)
 }
 
-/// Whether `node` is no longer a member while this node is allowed to write, which proves that it cannot write.
+/// Whether `node` is outside the membership while this node is allowed to write, which proves that it cannot write.
 fn is_out(status: &Status, node: &NodeStatus) -> bool {
     !node.is_member && status.write_lease_ms.is_some() && !status.awaits_startup_fencing
 }

@@ -48,7 +48,7 @@ impl State {
         subject.set("members", members.join(" "));
         for node in &status.nodes {
             subject.set(&format!("votes.{}", node.name), node.votes);
-            let recovery: &str = match (self.backend.waits_for_fencing(), self.can_fence(&node.name)) {
+            let recovery = match (self.backend.waits_for_fencing(), self.can_fence(&node.name)) {
                 (false, _) => "lease",
                 (true, true) => "fencing",
                 (true, false) => "manual",
@@ -135,7 +135,7 @@ impl State {
             );
             subject.raise_for(&condition::CLUSTER_SETTINGS_DIFFER, &name, reason);
         }
-        let is_late: bool = self.write_lease.view == self.backend.view().id
+        let is_late = self.write_lease.view == self.backend.view().id
             && now().since(self.installed_at) > self.backend.token() * AGREEMENT_TOKENS;
         let builtin = self.backend.builtin().filter(|own| is_late && !own.is_agreed());
         for name in

@@ -265,7 +265,7 @@ impl Term<'_> {
 
     /// Whether the view lacks quorum for good, and `no-quorum-policy` lets it manage resources all the same.
     fn acts_without_quorum(&self, configuration: &Configuration) -> bool {
-        let patience: Duration = self.coordinator.node.quorum_patience();
+        let patience = self.coordinator.node.quorum_patience();
         matches!(configuration.options.no_quorum_policy, NoQuorumPolicy::Freeze | NoQuorumPolicy::Ignore)
             && self.cut_off_since.is_some_and(|since| since.elapsed() >= patience)
             // A member says so while it takes DRBD down. The scheduler would stop what the policy keeps there.

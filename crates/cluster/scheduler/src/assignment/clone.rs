@@ -98,7 +98,7 @@ impl<'a> Assigner<'_, 'a> {
         let mut scores: Scores = Scores::new(self.nodes.len(), None);
         let is_leaving: bool = !self[node].is_online || self[node].is_shutting_down;
         scores.set(node, if is_leaving { Score::MINUS_INFINITY } else { Score::ZERO });
-        let how: Influence = Influence { is_binding: true, excluded, ..Influence::default() };
+        let how = Influence { is_binding: true, excluded, ..Influence::default() };
         for link in self[clone].primaries.clone() {
             scores = self.influenced(scores, self.colocations[link].primary, link, how);
         }

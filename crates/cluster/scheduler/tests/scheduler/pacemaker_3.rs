@@ -186,7 +186,7 @@ fn a_cloned_group_that_nothing_replaces_starts_in_the_next_transition() {
     );
 }
 
-/// Pacemaker 3.0.0 loses the group's colocation with `b` here.
+/// Pacemaker 3.0.0 loses the group's colocation with `b` in this case.
 #[test]
 fn a_members_colocation_displaces_none_of_its_groups() {
     check(

@@ -131,7 +131,7 @@ impl Node {
         let is_outside =
             |node: &NodeId| state.backend.is_reachable(*node) && !state.member_ids().contains(node);
         nodes.extend(state.backend.rule().votes.keys().copied().filter(is_outside));
-        let coordinator: NodeId = view.id.coordinator.node;
+        let coordinator = view.id.coordinator.node;
         let needed = view
             .members
             .iter()

@@ -129,7 +129,7 @@ impl Node {
     /// Carries out an order from this node. Each member that may use the devices gets one attempt.
     pub(in crate::node) fn direct(&self, order: &Order) -> Result<(), FencingError> {
         let victim: Member = self.latest_incarnation(&order.target)?;
-        let order: Order = Order { target: self.state().name_of(victim.node), ..order.clone() };
+        let order = Order { target: self.state().name_of(victim.node), ..order.clone() };
         let sleep = |delay: Duration| {
             threads::sleep(delay);
             true

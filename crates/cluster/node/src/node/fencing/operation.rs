@@ -141,7 +141,7 @@ impl Operation<'_> {
             return Duration::ZERO;
         }
         let (shortest, longest): (Duration, Duration) = device.delay(self.target);
-        let share: f64 = f64::from(threads::random() as u32) / f64::from(u32::MAX);
+        let share = f64::from(threads::random() as u32) / f64::from(u32::MAX);
         shortest + (longest - shortest).mul_f64(share)
     }
 

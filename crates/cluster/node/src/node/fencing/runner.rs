@@ -31,8 +31,7 @@ impl Runner {
 
     /// Fetches a device's metadata and list ahead of time, so that fencing does not have to wait for them.
     pub fn prepare(&self, device: &Device, timeout: Duration) {
-        let can_list: bool =
-            self.agents.metadata(device).is_some_and(|metadata| metadata.action("list").is_some());
+        let can_list = self.agents.metadata(device).is_some_and(|metadata| metadata.action("list").is_some());
         if *device.host_check() == HostCheck::DynamicList
             || *device.host_check() == HostCheck::Unspecified && can_list
         {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use cluster_cib::{EditError, Element, NewFindings, NotXml, Reading};
+use cluster_cib::{EditError, Element, NewFindings, NotXml};
 use cluster_controller::MemberReport;
 use cluster_manager_api::{Adjustment, Level, Reply, Report, Request, Status};
 use cluster_model::Configuration;
@@ -181,8 +181,8 @@ impl Term<'_> {
 
     /// Whether several nodes write to the same data, one of them cannot be fenced, and that has not been accepted.
     fn risks_data(&self, cib: &Element) -> bool {
-        let reading: Reading = cluster_cib::read(cib, &clock::local_time());
-        let devices: Devices = Devices::of(&reading.configuration, self.coordinator.node.host().clone());
+        let reading = cluster_cib::read(cib, &clock::local_time());
+        let devices = Devices::of(&reading.configuration, self.coordinator.node.host().clone());
         let node: &Node = &self.coordinator.node;
         let can_fence = node.names().all(|(_, name)| node.has_methods(&name) || devices.can_fence(&name));
         reading.needs_fencing && !can_fence && !reading.accepts_data_loss

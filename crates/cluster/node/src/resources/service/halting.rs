@@ -194,14 +194,14 @@ impl ResourceService {
         self.changed.notify_all();
     }
 
-    /// Whether something runs here that has to be stopped.
+    /// Whether this node runs something that has to be stopped.
     pub fn is_halting(&self) -> bool {
         self.state().is_halting
     }
 }
 
 impl State {
-    /// Whether no resource of `ocf:lockstep:drbd` can write here. Those in `given_up` fail their I/O.
+    /// Whether no resource of `ocf:lockstep:drbd` can write on this node. Those in `given_up` fail their I/O.
     fn are_mirrors_harmless(&self, given_up: &BTreeSet<String>) -> bool {
         let is_mirror =
             |own: &&Primitive| own.agent.name == "drbd" && own.agent.provider.as_deref() == Some("lockstep");

@@ -19,7 +19,7 @@ use super::{ResourceService, State};
 /// What the coordinator has not begun to stop by then, this node stops by itself.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// After this much longer without a write lease than a new view takes to get one, nothing will be moved or unmounted in order any more.
+/// How long a shutdown waits for a write lease, beyond the time that a new view takes to get one. An orderly stop needs the lease.
 const LEASE_GRACE: Duration = Duration::from_secs(10);
 
 /// An ordinary unmount takes less than this, and is not reported.

@@ -126,7 +126,7 @@ impl ResourceService {
         if wire_view_id(membership.view) != view {
             return Ok(());
         }
-        let number: u64 = self.begin_session(view, Arc::clone(to.socket()));
+        let number = self.begin_session(view, Arc::clone(to.socket()));
         let service: Arc<Self> = Arc::clone(self);
         threads::spawn(move || service.send_outbox(number, to));
         while from.receive().is_ok_and(|message| self.handle_message(number, message)) {}
