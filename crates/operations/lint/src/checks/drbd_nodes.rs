@@ -46,10 +46,10 @@ pub fn check(resource: &Resource, system: &System, report: &mut Report) {
             names: host.name.split(' ').map(str::to_owned).collect(),
             address,
         };
-        let (reason, mend) = match &identity.find(&nodes)[..] {
+        let (reason, advice) = match &identity.find(&nodes)[..] {
             [] => (
                 format!("none of the cluster's nodes is known to be {}: {}", host.name, list(&names)),
-                mend(resource, host),
+                advice(resource, host),
             ),
             found @ [_, _, ..] if host.is_fixed && found.iter().all(|node| node.links.is_empty()) => (
                 format!("several nodes may be {}: {}", host.name, list(found.iter().map(|node| &node.name))),
@@ -64,7 +64,7 @@ pub fn check(resource: &Resource, system: &System, report: &mut Report) {
         } else if resource.get("fence-peer").is_some_and(|it| it.text.contains("--fencing-attribute")) {
             report.add(Code::DrbdHostNotInCluster, &host.at, reason);
         } else {
-            report.add(Code::DrbdPeerUnknownToCluster, &host.at, reason).mend(mend);
+            report.add(Code::DrbdPeerUnknownToCluster, &host.at, reason).mend(advice);
         }
     }
 }
@@ -112,7 +112,7 @@ fn is_recorded_later(resource: &Resource, system: &System) -> bool {
     })
 }
 
-fn mend(resource: &Resource, host: &Host) -> String {
+fn advice(resource: &Resource, host: &Host) -> String {
     let (attribute, value) = match &host.address {
         Some((address, _)) if host.is_floating => {
             (address_attribute(&resource.name), address.ip().to_string())
