@@ -1,9 +1,10 @@
 //! Runs one input through a target, detecting panics, hangs and excessive memory use.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rustix::time::{ClockId, clock_gettime};
 
 use crate::targets::Target;
@@ -69,7 +70,7 @@ impl Executor {
     }
 
     fn set(&self, input: &[u8]) {
-        let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.current.lock();
         current.input.clear();
         current.input.extend_from_slice(input);
         current.number += 1;
@@ -82,7 +83,7 @@ fn watch(target: &str, watched: &Mutex<Current>) {
     let (mut number, mut since) = (0, processor_time());
     loop {
         std::thread::sleep(Duration::from_millis(500));
-        let current = watched.lock().unwrap_or_else(PoisonError::into_inner);
+        let current = watched.lock();
         if current.number != number {
             (number, since) = (current.number, processor_time());
         } else if processor_time() - since > INPUT_TIME_MAX {

@@ -1,8 +1,7 @@
 //! Tests the checker with linearizable and non-linearizable histories.
 
-use std::sync::Mutex;
-
 use history::{Event, EventKind, FileOperation, Kind, Outcome, Work, check};
+use parking_lot::Mutex;
 
 /// Builds a history of calls and returns for the linearizability checker. Each tuple gives one operation's
 /// call time, return time (0 if it never returns), arguments and outcome. Each operation gets its own thread.
@@ -79,7 +78,7 @@ fn a_local_file_system_is_linearizable() {
         counter_khz: None,
     };
     let events = Mutex::new(Vec::new());
-    work.run(|event| events.lock().unwrap().push(event.clone())).unwrap();
+    work.run(|event| events.lock().push(event.clone())).unwrap();
     let summary = check(&events.into_inner().unwrap(), &[]).unwrap();
     assert!(summary.done > 500 && summary.unknown == 0, "{summary:?}");
 }

@@ -13,13 +13,14 @@ use std::io::{BufRead, Read, Write};
 use std::net::Ipv4Addr;
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context, bail};
 use clap::Args;
+use parking_lot::Mutex;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{CWD, FileType, Mode as FileMode, makedev, mknodat};
 
@@ -206,7 +207,7 @@ fn request(command: u8, rest: &[u8]) -> Vec<u8> {
 
 /// Encodes a lock command as `struct dlm_lock_params`. Its callbacks carry a tag that identifies the lock.
 fn lock_request(what: &str, name: &str, words: &[&str], known: &LockTable) -> anyhow::Result<Vec<u8>> {
-    let mut known = known.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut known = known.lock();
     let found = known.iter().find(|(_, (other, _))| other == name).map(|(tag, (_, id))| (*tag, *id));
     let mode = words.first().and_then(|mode| MODES.iter().position(|known| known == mode)).unwrap_or(0) as u8;
     let (command, flags, (tag, id)) = match (what, found) {
@@ -244,7 +245,7 @@ fn print_results(results: &mut File, known: &LockTable, ends: &AtomicBool) -> an
         }
         let word = |at: usize| u32::from_le_bytes(bytes[at..at + 4].try_into().expect("four bytes"));
         let tag = u64::from(word(24));
-        let mut known = known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = known.lock();
         let Some((name, id)) = known.get_mut(&tag) else { continue };
         let (status, blocked) = (word(40) as i32, bytes[64]);
         if blocked != 0 {

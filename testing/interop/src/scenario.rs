@@ -5,8 +5,9 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
+
+use parking_lot::Mutex;
 
 use crate::lockstep;
 use crate::subprocess;
@@ -256,16 +257,12 @@ pub fn run_concurrently<T: Listed + Sync>(
                 while let Some(scenario) = selected.get(next.fetch_add(1, Ordering::Relaxed)) {
                     let started = Instant::now();
                     let result = run(scenario);
-                    tally.lock().unwrap_or_else(PoisonError::into_inner).record(
-                        scenario.name(),
-                        started,
-                        result,
-                    );
+                    tally.lock().record(scenario.name(), started, result);
                 }
             });
         }
     });
-    tally.into_inner().unwrap_or_else(PoisonError::into_inner).conclude()
+    tally.into_inner().conclude()
 }
 
 fn select<'a, T: Listed>(scenarios: impl IntoIterator<Item = &'a T>, selection: &Selection) -> Vec<&'a T> {

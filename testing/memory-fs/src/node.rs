@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use fuse::abi::{Attr, FsXattr};
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::content::Content;
 use crate::entries::Entries;
@@ -60,7 +60,7 @@ impl Node {
     }
 
     pub fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

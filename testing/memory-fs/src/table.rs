@@ -1,11 +1,12 @@
 //! The inode table.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use fuse::Errno;
 use fuse::abi::ROOT_ID;
+use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use crate::entries::Entries;
 use crate::node::{Body, Node, State};
@@ -30,11 +31,11 @@ impl Table {
     }
 
     fn read(&self, ino: u64) -> RwLockReadGuard<'_, Shard> {
-        self.shards[ino as usize % SHARDS].read().unwrap_or_else(PoisonError::into_inner)
+        self.shards[ino as usize % SHARDS].read()
     }
 
     fn write(&self, ino: u64) -> RwLockWriteGuard<'_, Shard> {
-        self.shards[ino as usize % SHARDS].write().unwrap_or_else(PoisonError::into_inner)
+        self.shards[ino as usize % SHARDS].write()
     }
 
     /// Returns the inode with number `ino`.

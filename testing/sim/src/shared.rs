@@ -1,6 +1,6 @@
 //! State that the simulation shares with the product's callbacks, which must be `Send` and `Sync`.
 
-use std::sync::{Mutex, PoisonError};
+use parking_lot::Mutex;
 
 /// A cell whose accesses are not scheduling points.
 #[derive(Debug, Default)]
@@ -13,6 +13,6 @@ impl<T> Shared<T> {
 
     /// `act` must not block.
     pub fn with<R>(&self, act: impl FnOnce(&mut T) -> R) -> R {
-        act(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        act(&mut self.0.lock())
     }
 }

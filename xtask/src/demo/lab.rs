@@ -4,13 +4,14 @@ use std::io::Read;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
+use parking_lot::Mutex;
 
 use crate::demo::screen::Screen;
 use crate::demo::story::Plot;
@@ -69,7 +70,7 @@ impl Lab {
         // A separate process group keeps Ctrl-C from the child: the demo must take the lab down first.
         command.stdout(Stdio::null()).stderr(Stdio::null()).process_group(0);
         let child = command.spawn().with_context(|| format!("cannot run `{}`", process::typed(&command)))?;
-        self.background.lock().unwrap_or_else(PoisonError::into_inner).push(child);
+        self.background.lock().push(child);
         Ok(())
     }
 
@@ -180,7 +181,7 @@ impl Lab {
         if !process::succeeds(&mut down)? {
             bail!("the lab `{}` is still there: lockstep lab --lab {} down", self.name, self.name);
         }
-        for mut child in self.background.lock().unwrap_or_else(PoisonError::into_inner).drain(..) {
+        for mut child in self.background.lock().drain(..) {
             // The process may have exited with the lab.
             let _ = child.kill();
             child.wait().context("waiting for a background process")?;

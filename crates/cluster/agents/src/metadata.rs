@@ -3,10 +3,11 @@
 use std::collections::HashMap;
 use std::path::Path;
 use std::process::Command;
-use std::sync::{Arc, LazyLock, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::{Duration, SystemTime};
 
 use cluster_model::{Agent, Attributes};
+use parking_lot::Mutex;
 use roxmltree::{Document, Node, ParsingOptions};
 use xml_escape::{Style, escape};
 
@@ -186,7 +187,7 @@ fn cached(program: &Path, ask: impl FnOnce() -> Result<Metadata, String>) -> Res
     type Entry = (Option<SystemTime>, Arc<OnceLock<Result<Metadata, String>>>);
     static CACHE: LazyLock<Mutex<HashMap<Box<Path>, Entry>>> = LazyLock::new(Mutex::default);
     let modified: Option<SystemTime> = program.metadata().and_then(|file| file.modified()).ok();
-    let mut cache = CACHE.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut cache = CACHE.lock();
     let entry: &mut Entry = cache.entry(program.into()).or_default();
     if entry.0 != modified {
         *entry = (modified, Arc::default());

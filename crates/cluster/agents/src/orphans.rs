@@ -4,10 +4,10 @@ use std::fs::{self, DirBuilder};
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use os::clock::boottime_ns;
+use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, kill_process_group};
 
 const POLL: Duration = Duration::from_millis(50);
@@ -81,7 +81,7 @@ impl Orphans {
     /// Blocks until every agent process that the previous cluster daemon left running has exited, or has been
     /// killed at its deadline.
     pub fn await_all(&self) {
-        for path in self.0.lock().unwrap_or_else(PoisonError::into_inner).drain(..) {
+        for path in self.0.lock().drain(..) {
             Record(path).await_exit();
         }
     }

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::sync::{Mutex, PoisonError};
 
 use cluster_model::{Call, Outcome, exit_code};
+use parking_lot::Mutex;
 
 use crate::fence::{Device, FenceError};
 use crate::outcome::{self, done};
@@ -14,7 +14,7 @@ static STARTED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
 
 /// `program` is `None` for a placeholder.
 pub fn run(program: Option<&Path>, call: &Call) -> Outcome {
-    let started = || STARTED.lock().unwrap_or_else(PoisonError::into_inner);
+    let started = || STARTED.lock();
     match call.action.as_str() {
         "monitor" if call.interval.is_zero() && !started().contains(&call.resource) => {
             done(exit_code::NOT_RUNNING, "")

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use threads::{Condvar, Mutex, MutexGuard};
 
@@ -29,7 +29,7 @@ pub struct Ticket {
 
 impl Admission {
     fn pending(&self) -> MutexGuard<'_, Pending> {
-        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
+        self.pending.lock()
     }
 
     /// Serves a new connection on a thread of its own, or closes it if no thread is left.
@@ -46,7 +46,7 @@ impl Admission {
             if let Some((_, oldest)) = pending.iter().rev().max_by_key(|(address, _)| shares[address]) {
                 oldest.shutdown();
             }
-            pending = self.released.wait(pending).unwrap_or_else(PoisonError::into_inner);
+            pending = self.released.wait(pending);
         }
         pending.push((caller, Arc::clone(&socket)));
         drop(pending);

@@ -11,7 +11,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use observe::Subject;
@@ -161,12 +161,12 @@ impl Channels {
 
         let link: Arc<Link> =
             Arc::new(Link { socket, peer, uses_tls: channel.to.uses_tls(), mode: channel.mode });
-        self.links.lock().unwrap_or_else(PoisonError::into_inner).push(Arc::downgrade(&link));
+        self.links.lock().push(Arc::downgrade(&link));
         Ok(link)
     }
 
     fn links(&self) -> Vec<Arc<Link>> {
-        let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut links = self.links.lock();
         links.retain(|link| link.strong_count() > 0);
         links.iter().filter_map(Weak::upgrade).collect()
     }
@@ -206,7 +206,7 @@ impl Channels {
     pub fn report(&self, subject: &mut Subject, name: impl Fn(IpAddr) -> String) {
         let mut links: Vec<(IpAddr, bool)> =
             self.links().iter().map(|link| (link.peer, link.uses_tls)).collect();
-        links.extend(self.surveyed.lock().unwrap_or_else(PoisonError::into_inner).clone());
+        links.extend(self.surveyed.lock().clone());
         self.tls.report(subject, &links, name);
     }
 }

@@ -234,7 +234,7 @@ impl Daemon {
     }
 
     fn hand_over(&self, reads_format: u32) -> UpgradeError {
-        let Ok(_only) = self.upgrading.try_lock() else { return UpgradeError::Busy };
+        let Some(_only) = self.upgrading.try_lock() else { return UpgradeError::Busy };
         upgrade::hand_over(reads_format, &self.node, &self.resources, &self.dlm)
     }
 }

@@ -17,8 +17,8 @@ mod succession;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use cluster_api::dlm::ClientEvent;
@@ -222,7 +222,7 @@ impl DlmService {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Returns the time until which clients may rely on their locks: the end of this node's lease for writing
@@ -319,8 +319,7 @@ impl DlmService {
     /// ones.
     pub fn wait_for_new_reports(&self, before: &LockspaceReports, timeout: Duration) -> LockspaceReports {
         let is_same = |state: &mut State| state.reports == *before;
-        let waited = self.changed.wait_timeout_while(self.state(), timeout, is_same);
-        waited.unwrap_or_else(PoisonError::into_inner).0.reports.clone()
+        self.changed.wait_timeout_while(self.state(), timeout, is_same).0.reports.clone()
     }
 
     /// Applies an update from the coordinator before returning. Nodes that the update does not list are

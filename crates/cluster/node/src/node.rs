@@ -18,7 +18,7 @@ mod views;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_api::membership::NodeTimes;
@@ -225,7 +225,7 @@ impl Node {
 
     #[track_caller]
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Runs the membership protocol until the shutdown flag is set, then leaves the cluster. Returns `None` if it
@@ -248,10 +248,7 @@ impl Node {
         timeout: Duration,
         condition: impl FnMut(&mut State) -> bool,
     ) -> MutexGuard<'_, State> {
-        self.changed
-            .wait_timeout_while(self.state(), timeout, condition)
-            .unwrap_or_else(PoisonError::into_inner)
-            .0
+        self.changed.wait_timeout_while(self.state(), timeout, condition).0
     }
 
     /// A snapshot of the current view, quorum and write lease.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
 use std::net::{IpAddr, TcpStream};
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use observe::{Subject, condition};
@@ -53,7 +53,7 @@ impl PeerTls {
     }
 
     fn failures(&self) -> MutexGuard<'_, BTreeMap<IpAddr, (Instant, String)>> {
-        let mut failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut failures = self.failures.lock();
         failures.retain(|_, (at, _)| at.elapsed() < FAILURE_LIFETIME);
         failures
     }

@@ -3,7 +3,7 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_format::{TOKEN_RANGE_MS, vote_lease_duration};
@@ -66,7 +66,7 @@ impl TokenStore {
     /// # Errors
     /// If the file cannot be written.
     pub fn raise(&self, token: Duration) -> Result<(), TokenStoreError> {
-        let mut longest = self.longest.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut longest = self.longest.lock();
         *longest = token.max(*longest);
         let text = format!("{MAGIC}\n{}\n", longest.as_millis());
         self.storage

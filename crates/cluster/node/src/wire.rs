@@ -6,12 +6,12 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use chacha20poly1305::aead::{Aead, KeyInit, Payload};
 use chacha20poly1305::{XChaCha20Poly1305, XNonce};
 use cluster_conf::Settings;
 use cluster_format::{Heartbeat, Malformed, Member, NodeId};
+use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 const MAGIC: [u8; 4] = *b"LSCH";
 const PLAIN: u8 = 0;
@@ -137,11 +137,11 @@ impl Codec {
     }
 
     fn read(&self) -> RwLockReadGuard<'_, Parameters> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner)
+        self.0.read()
     }
 
     fn write(&self) -> RwLockWriteGuard<'_, Parameters> {
-        self.0.write().unwrap_or_else(PoisonError::into_inner)
+        self.0.write()
     }
 
     /// The key with which this machine sends.

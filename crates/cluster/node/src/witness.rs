@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_conf::{Settings, WitnessLocation};
 use cluster_engine::Witness;
 use cluster_format::ViewHistory;
 use observe::{Kind, Program, Registration, Subject, condition, metric};
+use parking_lot::Mutex;
 use threads::Instant;
 
 use crate::clock::now;
@@ -80,7 +81,7 @@ impl WitnessDaemon {
     /// Makes the daemon a source of `lockstep status`.
     pub(crate) fn register(&self) -> Registration {
         let (stats, settings) = (Arc::clone(&self.stats), self.settings.clone());
-        let report = move || vec![stats.lock().unwrap_or_else(PoisonError::into_inner).describe(&settings)];
+        let report = move || vec![stats.lock().describe(&settings)];
         observe::serve(Program::Witness, "", report).sampled(POLL_INTERVAL)
     }
 
@@ -108,7 +109,7 @@ impl WitnessDaemon {
             let sender = heartbeat.as_ref().map(|heartbeat| heartbeat.from.node);
             if let Some(sender) = sender.filter(|sender| settings.nodes.iter().any(|node| node.id == *sender))
             {
-                let mut stats = stats.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut stats = stats.lock();
                 stats.count += 1;
                 stats.last_seen.insert(sender, Instant::now());
             }

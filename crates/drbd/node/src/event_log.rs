@@ -1,10 +1,10 @@
 //! Recent state changes, kept in memory for tools that follow them, such as `drbdsetup events2`.
 
 use std::collections::VecDeque;
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use drbd_api::admin::StateChange;
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 /// Number of changes retained. A client that falls further behind must fetch the full status again.
 const CHANGES_MAX: usize = 1024;
@@ -30,7 +30,7 @@ pub struct EventLog {
 
 impl EventLog {
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Appends a DRBD state change to the event log, and wakes the tools that are waiting for one, such as
@@ -54,10 +54,9 @@ impl EventLog {
     /// Waits for changes after the first `seen`, and returns the total count with those changes. The list is
     /// `None` if some have already been dropped, or if `seen` exceeds the count.
     pub fn wait_for_changes(&self, seen: u64) -> (u64, Option<Vec<StateChange>>) {
-        let state = self.lock();
+        let mut state = self.lock();
         let is_idle = |state: &mut State| state.count == seen && !state.is_closed;
-        let waited = self.changed.wait_timeout_while(state, POLL_TIMEOUT, is_idle);
-        let (state, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        self.changed.wait_while_for(&mut state, is_idle, POLL_TIMEOUT);
         let unseen = state.count.checked_sub(seen).and_then(|unseen| usize::try_from(unseen).ok());
         let first = unseen.and_then(|unseen| state.changes.len().checked_sub(unseen));
         (state.count, first.map(|first| state.changes.range(first..).cloned().collect()))

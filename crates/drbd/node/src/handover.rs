@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::{BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
 
 use drbd_api::admin::{
     Command, Configuration, ConfiguredConnection, ConfiguredDisk, ConfiguredMinor, ResourceOptions,
 };
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use supervisor::{HandoverRecord, Supervisor};
 
@@ -200,7 +200,7 @@ impl HandoverStore {
     }
 
     fn with_supervisor(&self, act: impl FnOnce(&mut Supervisor) -> std::io::Result<()>) {
-        let mut supervisor = self.supervisor.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        let mut supervisor = self.supervisor.lock();
         if let Some(supervisor) = supervisor.as_mut()
             && let Err(error) = act(supervisor)
         {

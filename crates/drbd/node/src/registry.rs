@@ -14,13 +14,14 @@ mod upgrade;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use drbd_api::admin::{Command, Refusal, ResourceOptions, Response};
 use drbd_api::status::DeviceStatus;
 use drbd_engine::event::AdminCommand;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::event_log::EventLog;
 use crate::frontends::{DeviceKind, FrontendContext, Frontends, Geometry, StandbyDevice};
@@ -123,10 +124,6 @@ pub struct Registry {
     event_log: Arc<EventLog>,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Registry {
     /// Creates the DRBD daemon's table of resources, initially empty. The FUSE files and sockets through
     /// which the devices are accessed will be created under the directory `run`.
@@ -223,7 +220,7 @@ impl Registry {
     /// It does not take the resources' configuration locks, because a command that is waiting for a disk may
     /// hold one.
     fn set_write_lease(&self, until_ns: Option<u64>) -> Outcome {
-        for (name, entry) in lock(&self.resources).iter() {
+        for (name, entry) in self.resources.lock().iter() {
             if entry.requires_lease.swap(until_ns.is_some(), Relaxed) != until_ns.is_some() {
                 self.handover.store_lease_required(name, until_ns.is_some());
             }
@@ -234,18 +231,21 @@ impl Registry {
 
     /// Whether no resource is configured.
     pub fn is_empty(&self) -> bool {
-        lock(&self.resources).is_empty()
+        self.resources.lock().is_empty()
     }
 
     fn find_resource(&self, resource: &str) -> Result<ResourceEntry, Refusal> {
-        lock(&self.resources)
+        self.resources
+            .lock()
             .get(resource)
             .cloned()
             .ok_or_else(|| refused(code::RESOURCE_NOT_KNOWN, "unknown resource"))
     }
 
     fn find_minor(&self, minor: u32) -> Result<(ResourceEntry, u16), Refusal> {
-        let (resource, volume) = lock(&self.minors)
+        let (resource, volume) = self
+            .minors
+            .lock()
             .get(&minor)
             .cloned()
             .ok_or_else(|| refused(code::MINOR_INVALID, "unknown minor"))?;
@@ -268,7 +268,7 @@ impl Registry {
 
     fn resource_options(&self, resource: &str, options: ResourceOptions) -> Outcome {
         let entry = self.find_resource(resource)?;
-        let mut config = lock(&entry.config);
+        let mut config = entry.config.lock();
         let outcome = execute(&entry.thread, AdminCommand::ResourceOptions(options.clone()), None)?;
         config.record.options = options;
         self.handover.store_resource(&config.record);

@@ -1,10 +1,10 @@
 //! Applies `resync-after` across resources, so that resyncs that share a disk or a network link run in turn.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use drbd_api::admin::Refusal;
 use drbd_engine::resync_after::{PauseChange, ResyncActivity, ResyncDependencies};
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::resource_thread::{ThreadCommand, ThreadHandle};
 
@@ -33,7 +33,7 @@ pub struct ResyncGroups(Mutex<Inner>);
 
 impl ResyncGroups {
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Registers a new DRBD minor with the thread that runs its resource, to which `resync-after` pauses and

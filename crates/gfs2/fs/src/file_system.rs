@@ -1,6 +1,6 @@
 //! The mounted file system: its parts, the mutex around its in-core state, and withdrawing.
 
-use std::sync::{Arc, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use block::Device;
@@ -82,18 +82,14 @@ impl FileSystem {
 
     /// Locks the in-core state even after a withdraw or a panic, for bookkeeping that must not fail.
     pub(crate) fn core_unchecked(&self) -> MutexGuard<'_, Core> {
-        self.core.lock().unwrap_or_else(PoisonError::into_inner)
+        self.core.lock()
     }
 
     /// Blocks until `is_ready` holds for the write gate.
     pub(crate) fn wait_for_gate(&self, is_ready: impl Fn(&WriteGate) -> bool) -> Result<(), Error> {
         let mut core: MutexGuard<'_, Core> = self.core()?;
         while !is_ready(&core.gate) {
-            core = self
-                .gate_changed
-                .wait_timeout(core, WITHDRAW_POLL_INTERVAL)
-                .unwrap_or_else(PoisonError::into_inner)
-                .0;
+            core = self.gate_changed.wait_timeout(core, WITHDRAW_POLL_INTERVAL).0;
             self.check_not_withdrawn()?;
         }
         Ok(())

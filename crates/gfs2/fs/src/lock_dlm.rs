@@ -8,7 +8,7 @@ pub(crate) mod recovery;
 pub(crate) mod resume;
 
 use std::collections::VecDeque;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_api::dlm::{ClientEvent, ClientRequest, LVB_BYTES, LockResult, Lvb, Mode};
@@ -234,7 +234,7 @@ impl LockDlm {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Returns false if the connection has ended already.
@@ -262,7 +262,7 @@ impl LockDlm {
             if let Some(value) = poll(&mut state) {
                 return Ok(value);
             }
-            state = changed.wait(state).unwrap_or_else(PoisonError::into_inner);
+            state = changed.wait(state);
         }
         Err(Errno::SHUTDOWN)
     }
@@ -342,11 +342,6 @@ impl LockDlm {
     /// Returns whether `wait_for_completion` would return within `timeout`, and leaves the completion to it.
     fn completes_within(&self, lock: u64, timeout: Duration) -> bool {
         let is_pending = |state: &mut State| state.is_connected() && !state.completions.contains_key(&lock);
-        !self
-            .completed
-            .wait_timeout_while(self.state(), timeout, is_pending)
-            .unwrap_or_else(PoisonError::into_inner)
-            .1
-            .timed_out()
+        !self.completed.wait_timeout_while(self.state(), timeout, is_pending).1.timed_out()
     }
 }

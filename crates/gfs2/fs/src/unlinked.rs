@@ -5,7 +5,6 @@ mod announced;
 mod queue;
 
 use std::cell::Cell;
-use std::sync::PoisonError;
 use std::time::Duration;
 
 use threads::{Instant, Mutex, MutexGuard};
@@ -184,8 +183,7 @@ impl FileSystem {
     }
 
     fn try_delete_all(&self) -> Vec<(u64, IopenBusy)> {
-        let _deleting: MutexGuard<'_, ()> =
-            self.unlinked.deleting.lock().unwrap_or_else(PoisonError::into_inner);
+        let _deleting: MutexGuard<'_, ()> = self.unlinked.deleting.lock();
         self.try_delete_each(self.unlinked.queue.take_all())
     }
 
@@ -213,8 +211,7 @@ impl FileSystem {
             }
             return;
         }
-        let _deleting: MutexGuard<'_, ()> =
-            self.unlinked.deleting.lock().unwrap_or_else(PoisonError::into_inner);
+        let _deleting: MutexGuard<'_, ()> = self.unlinked.deleting.lock();
         let is_due: bool = self.unlinked.queue.remove_referenced(ino);
         if is_due && let Err(busy) = self.try_delete(ino) {
             let may_have_old_peers: bool = self.is_shared() && !self.cluster.has_kernel_peers();

@@ -4,8 +4,9 @@
 //! the kernel's cached size, which another node may have outdated. The kernel runs one append of a file at a time.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 /// How long a part waits for an earlier one that no thread has announced yet.
 const ARRIVAL_TIMEOUT: Duration = Duration::from_millis(200);
@@ -42,7 +43,7 @@ pub struct Turn<'a> {
 
 impl AppendOrder {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Waits for the earlier parts. `may_have_overtaken` is asked only if this one does not continue the last append.
@@ -55,12 +56,10 @@ impl AppendOrder {
         };
         let turn = Turn { order: self, part };
         let timeout = if !continues && may_have_overtaken() { ARRIVAL_TIMEOUT } else { Duration::ZERO };
-        let waited =
-            self.finished.wait_timeout_while(self.state(), timeout, |state| !state.ends.contains(&start));
-        let (state, _) = waited.unwrap_or_else(PoisonError::into_inner);
-        drop(
-            self.finished.wait_while(state, |state| state.parts.range((part.ino, 0)..start).next().is_some()),
-        );
+        let mut state = self.state();
+        self.finished.wait_while_for(&mut state, |state| !state.ends.contains(&start), timeout);
+        self.finished
+            .wait_while(&mut state, |state| state.parts.range((part.ino, 0)..start).next().is_some());
         turn
     }
 }
@@ -93,14 +92,14 @@ mod tests {
                 let (order, done, arrived) = (&order, &done, arrived.clone());
                 scope.spawn(move || {
                     let _turn = order.enter(Part { ino: 7, offset, len: 10 }, || arrived.send(()).is_ok());
-                    done.lock().unwrap().push(offset);
+                    done.lock().push(offset);
                 });
                 arrival.recv().unwrap();
             }
             drop(order.enter(Part { ino: 8, offset: 500, len: 10 }, || false));
-            assert!(done.lock().unwrap().is_empty());
+            assert!(done.lock().is_empty());
             drop(first);
         });
-        assert_eq!(*done.lock().unwrap(), [110, 120]);
+        assert_eq!(*done.lock(), [110, 120]);
     }
 }

@@ -4,9 +4,9 @@
 //! drop those of an open file, and before Linux 6.18 any, only by name.
 
 use std::ffi::{OsStr, OsString};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use fuse::{Answer, Operation, Pruning, Request};
+use parking_lot::{Mutex, MutexGuard};
 use rustc_hash::FxHashMap;
 
 /// A directory's FUSE node ID, and a name in it.
@@ -51,7 +51,7 @@ impl State {
 
 impl DentryNames {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Limits the inodes that the kernel caches from now on. Each keeps its names here, and two glocks.

@@ -4,7 +4,9 @@
 //! would undo the write.
 
 use std::borrow::Cow;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
 
 struct DirectWrite {
     request: u64,
@@ -31,7 +33,7 @@ impl Drop for Unanswered {
 
 impl DirectWrites {
     fn all(&self) -> MutexGuard<'_, Vec<DirectWrite>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub fn add(self: &Arc<Self>, request: u64, ino: u64, offset: u64, bytes: &[u8]) -> Unanswered {

@@ -7,12 +7,12 @@ use std::io::{BufReader, Write};
 use std::net::Shutdown;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use cluster_api::dlm::{ClientEvent, ClientRequest};
 use control::{Client, frame};
 use gfs2_fs::DlmConnection;
+use parking_lot::{Mutex, MutexGuard};
 use rustix::io::Errno;
 
 pub use claim::{LockTableInUse, claim};
@@ -66,13 +66,12 @@ impl DlmConnection for DlmSocket {
         for request in requests {
             frames.extend(frame::encode("request", request).map_err(|_| Errno::SHUTDOWN)?);
         }
-        let _sending: MutexGuard<'_, ()> = self.sending.lock().unwrap_or_else(PoisonError::into_inner);
+        let _sending: MutexGuard<'_, ()> = self.sending.lock();
         (&self.stream).write_all(&frames).map_err(|_| Errno::SHUTDOWN)
     }
 
     fn receive(&self) -> Option<ClientEvent> {
-        let mut reader: MutexGuard<'_, BufReader<UnixStream>> =
-            self.reader.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reader: MutexGuard<'_, BufReader<UnixStream>> = self.reader.lock();
         frame::decode("DLM event", &frame::receive(&mut *reader, "DLM event", None).ok()?).ok()
     }
 

@@ -4,8 +4,9 @@
 //! have appended. Nothing in the request tells it from a real truncation, which io_uring runs in the same threads as writes.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
+
+use parking_lot::{Mutex, MutexGuard};
 
 /// The kernel sends the truncation before the write returns, but only if that was asynchronous and would have grown the file.
 const DELAY_MAX: Duration = Duration::from_secs(5);
@@ -20,7 +21,7 @@ pub struct FailedWrites(Mutex<VecDeque<(Writer, Instant)>>);
 
 impl FailedWrites {
     fn all(&self) -> MutexGuard<'_, VecDeque<(Writer, Instant)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub fn add(&self, writer: Writer) {

@@ -3,9 +3,9 @@
 use std::collections::hash_map::Entry;
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use gfs2_fs::{HandoverKey, HandoverStore};
+use parking_lot::{Mutex, MutexGuard};
 use rustc_hash::FxHashMap;
 use supervisor::{Slot, Table};
 
@@ -74,7 +74,7 @@ impl HandoverTable {
     }
 
     fn records(&self) -> MutexGuard<'_, Records> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

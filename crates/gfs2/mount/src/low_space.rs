@@ -11,16 +11,17 @@
 //! The same applies when a remount turns on quota enforcement, because the writeback cache cannot be turned
 //! off.
 
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use fuse::abi::{
     FOPEN_DIRECT_IO, FOPEN_KEEP_CACHE, FOPEN_NOFLUSH, GETATTR_FH, GetattrIn, OpenOut, WRITE_CACHE, WriteIn,
 };
 use fuse::{Call, Device, Errno, Notifier};
 use gfs2_fs::{Error, FileSystem};
+use parking_lot::{Mutex, MutexGuard};
 use rustc_hash::FxHashMap;
 
 /// The FUSE file handle (`fh`) that OPEN returns for a file whose writes go through the kernel's writeback
@@ -74,7 +75,7 @@ impl LowSpace {
     }
 
     fn refused(&self) -> MutexGuard<'_, FxHashMap<u64, Errno>> {
-        self.refused.lock().unwrap_or_else(PoisonError::into_inner)
+        self.refused.lock()
     }
 
     fn is_low(&self, fs: &FileSystem) -> bool {
@@ -131,14 +132,14 @@ impl LowSpace {
 
     /// Queues a GETATTR request to be answered after writeback.
     pub fn defer(&self, call: Call) {
-        let deferred = self.deferred.lock().unwrap_or_else(PoisonError::into_inner);
+        let deferred = self.deferred.lock();
         // Without the thread, the mount has ended, and dropping the request fails it.
         let _ = deferred.as_ref().map(|deferred| deferred.send(call));
     }
 
     /// Closes the channel of deferred GETATTR requests, which ends the thread that answers them.
     pub fn shut_down(&self) {
-        self.deferred.lock().unwrap_or_else(PoisonError::into_inner).take();
+        self.deferred.lock().take();
     }
 
     /// Makes the kernel write back the inode's dirty pages. Fails if any writeback of the inode was refused

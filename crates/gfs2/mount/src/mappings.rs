@@ -7,9 +7,9 @@
 use std::ops::Range;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use gfs2_fs::{Attributes, Flags};
+use parking_lot::{Mutex, MutexGuard};
 use rustc_hash::FxHashMap;
 
 /// All bytes of a file, as far as the kernel's `loff_t` reaches.
@@ -106,7 +106,7 @@ impl Mappings {
     }
 
     fn files(&self) -> MutexGuard<'_, FxHashMap<u64, File>> {
-        self.files.lock().unwrap_or_else(PoisonError::into_inner)
+        self.files.lock()
     }
 
     fn unlisted_file(&self) -> File {

@@ -2,12 +2,12 @@
 //! writers; the daemon then marks the journal clean and stops writing.
 
 use std::io;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use control::{Client, ControlError};
 use fuse::MountFlags;
 use gfs2_fs::admin::{self, Reply};
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use supervisor::Supervisor;
 
@@ -115,7 +115,7 @@ impl Controller<'_> {
     }
 
     fn request(&self) -> MutexGuard<'_, MountRequest> {
-        self.request.lock().unwrap_or_else(PoisonError::into_inner)
+        self.request.lock()
     }
 
     fn apply_remount(&self, handler: &Handler, options: &str) -> Result<(), RemountFailure> {
@@ -133,7 +133,7 @@ impl Controller<'_> {
             low_space.set_enforces_quotas(wanted.options.quota.is_enforced());
         }
         handler.set_flags(wanted.flags);
-        let mut supervisor = self.supervisor.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut supervisor = self.supervisor.lock();
         let stored = supervisor.as_mut().map(|supervisor| {
             supervisor.store(REMOUNTED_OPTIONS, wanted.remountable_options().as_bytes(), &[])
         });

@@ -12,14 +12,15 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::sync::mpsc::channel;
-use std::sync::{Arc, Mutex};
 
 use block::{Device, FileDevice};
 use fuse::abi::InitFlags;
 use fuse::{Pruning, Server};
 use gfs2_fs::{FileSystem, HandoverKey, HandoverStore, OpenError, RedoLog};
 use nbd::NbdDisk;
+use parking_lot::Mutex;
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 use supervisor::mount::{FAILED, READY, notify_helper, resume_session, session_data};

@@ -3,8 +3,7 @@
 //! The first to ask learns it, and so does once each open file that is older than that answer. SYNCFS names no open
 //! file, so the calling process takes its place.
 
-use std::sync::{Mutex, PoisonError};
-
+use parking_lot::Mutex;
 use rustc_hash::{FxHashMap, FxHashSet};
 
 /// Beyond this many files all reports are forgotten, and therefore repeated.
@@ -34,7 +33,7 @@ pub struct WriteErrors(Mutex<FxHashMap<Option<u64>, Report>>);
 impl WriteErrors {
     /// Returns whether the observer must be told of the failure with this number, and records that it has been.
     pub fn is_news(&self, ino: Option<u64>, failure: u64, observer: Observer) -> bool {
-        let mut reports = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reports = self.0.lock();
         match reports.get_mut(&ino).filter(|report| report.failure >= failure) {
             Some(report) => {
                 observer.since < report.first_made && observer.id.is_none_or(|id| report.made_to.insert(id))

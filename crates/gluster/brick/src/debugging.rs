@@ -2,7 +2,6 @@
 
 use std::collections::VecDeque;
 use std::fmt::Write as _;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use gluster_format::Gfid;
@@ -11,6 +10,7 @@ use gluster_format::program::Fop;
 use gluster_format::statistics::OPERATIONS;
 use gluster_format::xdr::{Reader, Xdr};
 use jiff::Timestamp;
+use parking_lot::{Mutex, MutexGuard};
 use rustix::io::Errno;
 use uuid::Uuid;
 
@@ -132,7 +132,7 @@ fn is_drawn(percent: f64) -> bool {
 
 impl Debugging {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Passes a request to `serve`, unless it is chosen to fail.

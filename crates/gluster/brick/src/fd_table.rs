@@ -1,10 +1,11 @@
 //! Open files: a descriptor table per client, and a brick-wide index by gfid.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use gluster_format::Gfid;
+use parking_lot::{Mutex, MutexGuard};
 use rustix::io::{Errno, Result};
 
 use crate::disk::Fd;
@@ -75,7 +76,7 @@ impl Default for OpenFileCount {
 
 impl OpenInodes {
     fn state(&self) -> MutexGuard<'_, OpenInodesState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     fn add(&self, file: &Arc<OpenFile>) {
@@ -179,11 +180,11 @@ pub struct FdTable {
 
 impl FdTable {
     fn all(&self) -> MutexGuard<'_, Vec<Option<Arc<OpenFile>>>> {
-        self.all.lock().unwrap_or_else(PoisonError::into_inner)
+        self.all.lock()
     }
 
     fn aliases(&self) -> MutexGuard<'_, HashMap<i64, Result<i64>>> {
-        self.aliases.lock().unwrap_or_else(PoisonError::into_inner)
+        self.aliases.lock()
     }
 
     /// Binds a client-chosen number to the result of a deferred OPEN. If the OPEN failed, every use of the

@@ -5,10 +5,11 @@
 //! client's symbolic link looks the same and can point anywhere.
 
 use std::num::NonZeroUsize;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use gluster_format::{Gfid, ROOT, brick};
 use lru::LruCache;
+use parking_lot::{Mutex, MutexGuard};
 use rustix::fs::{AtFlags, FileType, Mode, OFlags};
 use rustix::io::{Errno, Result};
 use uuid::Uuid;
@@ -59,7 +60,7 @@ impl HandleTree {
     }
 
     fn open(&self) -> MutexGuard<'_, LruCache<Gfid, Arc<Directory>>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+        self.open.lock()
     }
 
     /// Refers to the handle itself, without resolving it.

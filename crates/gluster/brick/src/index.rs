@@ -5,12 +5,12 @@
 //! brick starts.
 
 use std::num::NonZeroUsize;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use gluster_format::dict::{Dict, Value};
 use gluster_format::{Gfid, brick};
 use lru::LruCache;
+use parking_lot::Mutex;
 use rustix::fs::{AtFlags, Mode, OFlags, Stat};
 use rustix::io::{Errno, Result};
 use uuid::Uuid;
@@ -127,8 +127,7 @@ impl Index {
             .iter()
             .position(|own| own == gfid)
             .map(|at| INDEX_KINDS[at].directory_name().to_owned());
-        index_kind
-            .or_else(|| self.looked_up.lock().unwrap_or_else(PoisonError::into_inner).get(gfid).cloned())
+        index_kind.or_else(|| self.looked_up.lock().get(gfid).cloned())
     }
 
     pub fn is_dirty_index(&self, gfid: &Gfid) -> bool {
@@ -175,7 +174,7 @@ impl Index {
             let since = Duration::new(stat.st_mtime.try_into().ok()?, stat.st_mtime_nsec as u32);
             SystemTime::UNIX_EPOCH.checked_add(since)
         });
-        let mut pending = self.pending.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pending = self.pending.lock();
         if let Some((_, has_entries)) = pending.filter(|(known, _)| Some(*known) == changed) {
             return has_entries;
         }
@@ -276,7 +275,7 @@ impl Index {
     fn add_entry(&self, index_kind: IndexKind, path: &str) -> Result<()> {
         let at =
             INDEX_KINDS.iter().position(|other| *other == index_kind).expect("every index kind is listed");
-        let mut bases = self.bases.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut bases = self.bases.lock();
         for _ in 0..2 {
             let base = format!("{0}/{0}-{1}", index_kind.directory_name(), bases[at]);
             match self.root.link(base.as_bytes(), &*self.root, path.as_bytes()) {
@@ -351,7 +350,7 @@ impl Index {
         let path = format!("{index_path}/{name}");
         let stat = self.root.stat(path.as_bytes())?;
         let gfid = Uuid::new_v4().into_bytes();
-        self.looked_up.lock().unwrap_or_else(PoisonError::into_inner).put(gfid, path);
+        self.looked_up.lock().put(gfid, path);
         Ok((gfid, stat, None))
     }
 

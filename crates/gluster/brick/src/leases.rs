@@ -15,12 +15,12 @@ mod write_delegations;
 mod writing_mounts;
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use gluster_format::fop::{Effect, Footprint, Request};
 use gluster_format::lease::{Deferred, Grant, Statement};
 use gluster_format::{Gfid, quota};
+use parking_lot::{Mutex, MutexGuard};
 use rustix::io::{Errno, Result};
 
 pub use compound::{CompoundError, PreludeSequencer};
@@ -50,7 +50,7 @@ pub struct Leases {
 
 impl Leases {
     fn table(&self) -> MutexGuard<'_, LeaseTable> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+        self.table.lock()
     }
 
     pub fn is_held(&self, client: ClientId, gfid: &Gfid) -> bool {

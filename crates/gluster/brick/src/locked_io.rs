@@ -1,7 +1,6 @@
 //! The reads and writes that wait for another client's lock.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
+use parking_lot::{Mutex, MutexGuard};
 use rustix::io::Errno;
 
 use crate::admission::error_response;
@@ -24,7 +23,7 @@ pub struct LockedIo(Mutex<Waiting>);
 
 impl LockedIo {
     fn waiting(&self) -> MutexGuard<'_, Waiting> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub fn is_full(&self) -> bool {

@@ -17,11 +17,11 @@ mod range;
 mod tests;
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use gluster_format::fop::{EntryLockCommand, Lk, LockCommand, LockKind, LockRange, RETAKE_LOCK};
 use gluster_format::{Gfid, lock_domain};
+use parking_lot::{Mutex, MutexGuard};
 use rustix::io::Errno;
 
 pub use file_access::FileAccess;
@@ -111,7 +111,7 @@ pub struct Locks(Mutex<LockTable>);
 
 impl Locks {
     fn table(&self) -> MutexGuard<'_, LockTable> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Calls `run` on one inode's locks and updates the client's lock count. Fails with ENOLCK if

@@ -4,10 +4,9 @@
 #[cfg(test)]
 mod tests;
 
-use std::sync::{PoisonError, RwLock};
-
 use gluster_format::fop::{ANONYMOUS_FD, Lk, LockKind, Request};
 use gluster_format::{Gfid, brick};
+use parking_lot::RwLock;
 use rustix::fs::OFlags;
 use rustix::io::{Errno, Result};
 
@@ -67,14 +66,14 @@ impl Brick {
         let &Incoming { call, xid, request, payload, .. } = incoming;
         let execute = || self.execute(call, xid, request, payload);
         if matches!(request, Request::Lk(_)) {
-            let _exclusive = self.mandatory.io.write().unwrap_or_else(PoisonError::into_inner);
+            let _exclusive = self.mandatory.io.write();
             return execute();
         }
         let accesses: Vec<FileAccess> = self.accesses(request);
         if accesses.is_empty() || call.caller.pid < 0 {
             return execute();
         }
-        let _shared = self.mandatory.io.read().unwrap_or_else(PoisonError::into_inner);
+        let _shared = self.mandatory.io.read();
         for access in accesses.iter().filter(|access| access.size != 0) {
             match self.is_fenced(call, access.fd, &access.gfid) {
                 Err(errno) => return error_response(request, errno),

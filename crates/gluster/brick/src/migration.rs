@@ -1,13 +1,13 @@
 //! Orders clients' writes with a rebalance process that migrates their file to or from this brick.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use gluster_format::brick::{LINK_TO, PROTECT_WRITES};
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::Request;
 use gluster_format::{Gfid, lock_domain};
+use parking_lot::{Mutex, MutexGuard};
 use rustix::fs::XattrFlags;
 use rustix::io::{Errno, Result};
 
@@ -30,7 +30,7 @@ pub struct HeldFiles(Mutex<BTreeMap<Gfid, Duration>>);
 
 impl HeldFiles {
     fn times(&self) -> MutexGuard<'_, BTreeMap<Gfid, Duration>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -1,7 +1,9 @@
 //! The volume options that affect a brick. They can change while the brick is serving.
 
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
+
+use parking_lot::RwLock;
 
 use crate::Brick;
 use crate::debugging::DebugPolicy;
@@ -162,7 +164,7 @@ impl Brick {
     /// Returns the volume options that the brick currently applies. The result is not affected by later
     /// changes.
     pub fn policy(&self) -> Arc<Policy> {
-        Arc::clone(&self.policy.0.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.policy.0.read())
     }
 
     /// Replaces the options, sets the root's owner, prepares the trash, recalls leases that the options forbid and
@@ -186,7 +188,7 @@ impl Brick {
         }
         let recalls: bool =
             !policy.allows_leases() || self.policy().allows_deferral() && !policy.allows_deferral();
-        *self.policy.0.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(policy);
+        *self.policy.0.write() = Arc::new(policy);
         if recalls {
             self.leases.recall_all();
         }

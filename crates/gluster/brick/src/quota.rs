@@ -9,10 +9,10 @@ mod tests;
 mod waiting;
 mod xattrs;
 
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use gluster_format::Gfid;
+use parking_lot::Mutex;
 use uuid::Uuid;
 
 use crate::Brick;
@@ -74,7 +74,7 @@ pub struct Quota {
 impl Brick {
     /// Logs a fault in the quota xattrs of an inode or of its entries.
     fn warn_of_quota(&self, gfid: &Gfid, fault: impl std::fmt::Display) {
-        let mut warned_at = self.quota.warned_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut warned_at = self.quota.warned_at.lock();
         if warned_at.is_some_and(|at| at.elapsed() < WARNING_INTERVAL) {
             return;
         }

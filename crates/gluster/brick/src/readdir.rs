@@ -1,7 +1,7 @@
 //! Directory listings: READDIR and READDIRP.
 
 use std::ops::ControlFlow;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use gluster_format::dict::Dict;
 use gluster_format::fop::{Entry, EntryPlus, Listing, ReadDir};
@@ -140,7 +140,7 @@ fn entries(
     size: usize,
     is_hidden: impl Fn(&[u8]) -> bool,
 ) -> rustix::io::Result<Batch> {
-    let _listing = file.listing.lock().unwrap_or_else(PoisonError::into_inner);
+    let _listing = file.listing.lock();
     let (mut entries, mut remaining, mut is_end) = (Vec::new(), size, true);
     file.fd.list(offset, &mut |entry| {
         let name = entry.name;

@@ -5,9 +5,9 @@
 //! names are never reused, and one flush covers all removals in a parent.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use gluster_format::Gfid;
+use parking_lot::{Mutex, MutexGuard};
 use rustix::io::{Errno, Result};
 
 use crate::Brick;
@@ -24,7 +24,7 @@ pub(crate) struct RemovedDirectories(Mutex<BTreeMap<Gfid, Names>>);
 
 impl RemovedDirectories {
     fn parents(&self) -> MutexGuard<'_, BTreeMap<Gfid, Names>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -4,7 +4,6 @@
 use std::array;
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
 use gluster_format::Gfid;
@@ -12,6 +11,7 @@ use gluster_format::fop::Request;
 use gluster_format::program::Fop;
 use gluster_format::statistics::{FopStats, OPERATIONS, Period, SIZES};
 use lru::LruCache;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::Brick;
 use crate::dispatch::Response;
@@ -175,7 +175,7 @@ impl Default for Statistics {
 
 impl Statistics {
     fn counters(&self) -> MutexGuard<'_, Counters> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     fn record(&self, request: &Request<'_>, response: &Response, latency: Duration) {

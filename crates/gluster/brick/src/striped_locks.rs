@@ -1,7 +1,8 @@
 //! Mutexes for an unbounded set of keys, in constant memory.
 
 use std::hash::{BuildHasher, Hash, RandomState};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use parking_lot::{Mutex, MutexGuard};
 
 /// A fixed set of mutexes, selected by hash, that serializes read-modify-write sequences on an inode or a
 /// name. Unrelated keys can share a mutex.
@@ -37,6 +38,6 @@ impl StripedLocks {
     }
 
     fn lock_stripe(&self, stripe: usize) -> MutexGuard<'_, ()> {
-        self.locks[stripe].lock().unwrap_or_else(PoisonError::into_inner)
+        self.locks[stripe].lock()
     }
 }

@@ -2,7 +2,6 @@
 //! notifies them of changes by other clients, so they can cache metadata for minutes.
 
 use std::num::NonZeroUsize;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use gluster_format::Gfid;
@@ -10,6 +9,7 @@ use gluster_format::handshake::CacheInvalidation;
 use gluster_format::iatt::{Iatt, OldIatt};
 use gluster_format::program::Callback;
 use lru::LruCache;
+use parking_lot::{Mutex, MutexGuard};
 use uuid::Uuid;
 
 use crate::callback::Upcall;
@@ -70,7 +70,7 @@ impl Default for UpcallRegistry {
 
 impl UpcallRegistry {
     fn state(&self) -> MutexGuard<'_, RegistryState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Takes the queued invalidations, for the caller to send.

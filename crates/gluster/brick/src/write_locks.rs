@@ -1,9 +1,8 @@
 //! Serializes the writes to one inode that must not overlap. All other writes run concurrently.
 
-use std::sync::MutexGuard;
-
 use gluster_format::dict::Dict;
 use gluster_format::{Gfid, brick};
+use parking_lot::MutexGuard;
 
 use crate::migration;
 use crate::striped_locks::StripedLocks;

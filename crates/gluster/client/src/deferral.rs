@@ -14,7 +14,7 @@ mod record;
 mod views;
 
 use std::num::NonZeroUsize;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -22,6 +22,7 @@ use gluster_format::Gfid;
 use gluster_format::deferral::{Header, Kind};
 use gluster_format::iatt::Iatt;
 use lru::LruCache;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::bursts::Bursts;
 use crate::{Buffer, BufferStore, Errno, Handle, Inode, Resources, Spawner, Volume};
@@ -98,7 +99,7 @@ impl Deferral {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Whether an operation on the inode or its entries has yet to reach the bricks.

@@ -50,13 +50,14 @@ mod version;
 mod write;
 
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use gluster_erasure::{CHUNK_BYTES, Code};
 use gluster_format::Gfid;
 use gluster_format::fop::{Reply, Request, StatFs};
 use gluster_format::rpc::Caller;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::Errno;
 use crate::brick_set::BrickSet;
@@ -85,10 +86,6 @@ pub(crate) struct DisperseSet {
     session: session::Session,
     progress: heal::Progress,
     background: heal::BackgroundHeals,
-}
-
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl DisperseSet {

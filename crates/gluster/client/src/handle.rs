@@ -1,10 +1,11 @@
 //! Open files: the bricks' descriptors, and the POSIX locks held through them.
 
 use std::ops::{Deref, Index};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use gluster_format::fop::{ANONYMOUS_FD, LockRange};
 use gluster_format::rpc::CallTime;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::connection_snapshot::ConnectionSnapshot;
 use crate::inode::Inode;
@@ -162,7 +163,7 @@ impl Handle {
     }
 
     fn opened(&self) -> MutexGuard<'_, HandleState> {
-        self.opened.lock().unwrap_or_else(PoisonError::into_inner)
+        self.opened.lock()
     }
 
     pub(crate) fn fds(&self) -> Fds {

@@ -2,10 +2,11 @@
 
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::{AcqRel, Acquire};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use gluster_format::Gfid;
 use gluster_format::iatt::Iatt;
+use parking_lot::{Mutex, MutexGuard};
 use rustc_hash::FxHashMap;
 
 use crate::handle::{Fds, Handle};
@@ -64,7 +65,7 @@ impl Inode {
     }
 
     fn ctx(&self) -> MutexGuard<'_, InodeCtx> {
-        self.ctx.lock().unwrap_or_else(PoisonError::into_inner)
+        self.ctx.lock()
     }
 
     /// If this client has unlinked the inode but still has it open, returns the brick descriptors of one of
@@ -89,14 +90,13 @@ impl Inode {
 
     /// The files that this client currently has open on the inode.
     pub(crate) fn handles(&self) -> Vec<Arc<Handle>> {
-        let handles = self.handles.lock().unwrap_or_else(PoisonError::into_inner);
+        let handles = self.handles.lock();
         handles.iter().filter_map(Weak::upgrade).collect()
     }
 
     /// Adds a newly opened file to this inode's list of open files.
     pub(crate) fn register_handle(&self, handle: &Arc<Handle>) {
-        let handles: &mut Vec<Weak<Handle>> =
-            &mut self.handles.lock().unwrap_or_else(PoisonError::into_inner);
+        let handles: &mut Vec<Weak<Handle>> = &mut self.handles.lock();
         handles.retain(|known| known.strong_count() > 0);
         handles.push(Arc::downgrade(handle));
     }
@@ -201,12 +201,12 @@ impl InodeTable {
     }
 
     fn all(&self) -> Vec<Arc<Inode>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).values().filter_map(Weak::upgrade).collect()
+        self.0.lock().values().filter_map(Weak::upgrade).collect()
     }
 
     /// The inode with this gfid, if it is still in use.
     pub fn find(&self, gfid: &Gfid) -> Option<Arc<Inode>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(gfid).and_then(Weak::upgrade)
+        self.0.lock().get(gfid).and_then(Weak::upgrade)
     }
 
     /// Copies an inode from another graph's table into this one, with `subvolume` as its cached subvolume.
@@ -224,7 +224,7 @@ impl InodeTable {
     /// Finds or creates the inode `gfid`, and records that it was just seen on `subvolume`. An entry of
     /// another file type is replaced.
     pub fn get_or_insert(&self, gfid: Gfid, mode: u32, subvolume: usize) -> Arc<Inode> {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         if let Some(known) = all.get(&gfid).and_then(Weak::upgrade).filter(|known| known.kind == kind(mode)) {
             known.set_subvolume(subvolume);
             return known;

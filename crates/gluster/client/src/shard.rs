@@ -25,9 +25,10 @@ mod truncate;
 mod write;
 
 use std::num::NonZeroUsize;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use gluster_format::volfile;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::dht_options::parse_size;
 use crate::{Spawner, TranslatorState, Volume};
@@ -93,18 +94,14 @@ impl Sharding {
     pub fn state(&self) -> TranslatorState {
         let mut state: TranslatorState = TranslatorState::new("features/shard", &self.options.domain);
         state.add("shard-block-size", self.options.block_size);
-        state.add("inode-count", locked(&self.cache).shard_count());
+        state.add("inode-count", self.cache.lock().shard_count());
         state.add("lru-max-limit", self.options.cached_max);
         state
     }
 
     /// The number of cached shards and internal directories.
     pub fn cached_inodes(&self) -> usize {
-        let cache: MutexGuard<'_, shards::ShardCache> = locked(&self.cache);
+        let cache: MutexGuard<'_, shards::ShardCache> = self.cache.lock();
         cache.shard_count() + cache.internal_directory_count()
     }
-}
-
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -14,7 +14,7 @@ mod store;
 mod walks;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_channel::oneshot;
@@ -22,6 +22,7 @@ use futures_util::future::{Either, join_all, select};
 use gluster_format::Gfid;
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::{CallTime, Caller};
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::handle::{O_APPEND, O_DIRECT, O_DSYNC};
 use crate::replicate::Replicate;
@@ -39,10 +40,6 @@ const DELAY: Duration = Duration::from_millis(10);
 
 /// The set-ID bits, which a brick may clear, and the sticky bit, which marks a migration.
 pub(crate) const SPECIAL_MODE_BITS: u32 = 0o7000;
-
-pub(crate) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 pub(crate) struct WriteBehind {
     volume: Arc<Volume>,
@@ -69,7 +66,7 @@ pub(crate) struct Exclusion<'a>(&'a WriteBehind, Gfid);
 
 impl Drop for Exclusion<'_> {
     fn drop(&mut self) {
-        let excluded: &mut Vec<Gfid> = &mut locked(&self.0.state).excluded;
+        let excluded: &mut Vec<Gfid> = &mut self.0.state.lock().excluded;
         if let Some(at) = excluded.iter().position(|gfid| *gfid == self.1) {
             excluded.swap_remove(at);
         }
@@ -95,20 +92,20 @@ impl WriteBehind {
     }
 
     fn with_queue<T>(&self, gfid: &Gfid, act: impl FnOnce(&mut Queue) -> T) -> Option<T> {
-        locked(&self.state).queues.get_mut(gfid).map(act)
+        self.state.lock().queues.get_mut(gfid).map(act)
     }
 
     pub fn is_buffered(&self, gfid: &Gfid) -> bool {
-        locked(&self.state).queues.contains_key(gfid)
+        self.state.lock().queues.contains_key(gfid)
     }
 
     pub fn buffered_files(&self) -> Vec<Gfid> {
-        locked(&self.state).queues.keys().copied().collect()
+        self.state.lock().queues.keys().copied().collect()
     }
 
     /// Waits until the file's buffered changes have reached the bricks or have failed.
     pub async fn exclude(&self, gfid: Gfid) -> Exclusion<'_> {
-        locked(&self.state).excluded.push(gfid);
+        self.state.lock().excluded.push(gfid);
         let exclusion: Exclusion<'_> = Exclusion(self, gfid);
         while let Some(progress) = self.with_queue(&gfid, Queue::close) {
             let _ = progress.await;
@@ -123,12 +120,12 @@ impl WriteBehind {
 
     /// Flushes all files, and buffers nothing until [`Self::resume`].
     pub async fn stop(&self) {
-        locked(&self.state).is_stopped = true;
+        self.state.lock().is_stopped = true;
         join_all(self.buffered_files().into_iter().map(|gfid| self.drain(gfid))).await;
     }
 
     pub fn resume(&self) {
-        locked(&self.state).is_stopped = false;
+        self.state.lock().is_stopped = false;
     }
 
     /// Flushes a file that is being closed, and gives its delegation up.
@@ -207,7 +204,7 @@ impl WriteBehind {
         decide: impl FnOnce(&Iatt) -> Option<Operation<'a>>,
     ) -> Option<Iatt> {
         let (gfid, replicas): (Gfid, &Arc<Replicate>) = (inode.gfid, self.replicas(inode));
-        let state: &mut State = &mut locked(&self.state);
+        let state: &mut State = &mut self.state.lock();
         if state.is_stopped || state.excluded.contains(&gfid) {
             return None;
         }
@@ -244,7 +241,7 @@ impl WriteBehind {
             let mut batch: Vec<Change> = self.with_queue(gfid, Queue::take_batch).unwrap_or_default();
             overdue = overdue.saturating_sub(batch.len());
             let outcome: Result<(), Errno> = change::apply(&self.volume, inode, &batch).await;
-            let state: &mut State = &mut locked(&self.state);
+            let state: &mut State = &mut self.state.lock();
             let queue: &mut Queue = state.queues.get_mut(gfid).expect("only this task removes the queue");
             match outcome {
                 Ok(()) => queue.finish_batch(batch),

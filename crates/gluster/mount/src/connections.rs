@@ -12,7 +12,7 @@ mod times;
 use std::io;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use futures_channel::oneshot;
@@ -22,10 +22,10 @@ use gluster_format::rpc::Caller;
 use gluster_format::volfile::Volume;
 use gluster_format::{Gfid, ping_timeout};
 use gluster_rpc::TlsConfig;
+use parking_lot::{Mutex, RwLock};
 
 use crate::copiers::Copiers;
 use crate::reactor::Reactor;
-use crate::sync::locked;
 use connection::Connection;
 pub use connection::uptime;
 use leasing::Leasing;
@@ -101,7 +101,7 @@ struct BrickLink {
 impl BrickLink {
     /// Applies the options that can change while the brick stays in the volume.
     fn configure(&self, translator: &Volume) -> io::Result<()> {
-        *locked(&self.tls) = TlsConfig::if_enabled(&translator.options).map(Arc::new);
+        *self.tls.lock() = TlsConfig::if_enabled(&translator.options).map(Arc::new);
         self.liveness.configure(translator)
     }
 
@@ -182,15 +182,15 @@ impl BrickConnections {
     }
 
     fn link(&self, brick: usize) -> Arc<BrickLink> {
-        Arc::clone(&self.links.read().unwrap_or_else(PoisonError::into_inner)[brick])
+        Arc::clone(&self.links.read()[brick])
     }
 
     fn current(&self, brick: usize) -> Option<Arc<Connection>> {
-        locked(&self.links.read().unwrap_or_else(PoisonError::into_inner)[brick].current).clone()
+        self.links.read()[brick].current.lock().clone()
     }
 
     fn open_connections(&self) -> Vec<Arc<Connection>> {
-        self.all().iter().filter_map(|link| locked(&link.current).clone()).collect()
+        self.all().iter().filter_map(|link| link.current.lock().clone()).collect()
     }
 
     /// The total number of RPC calls made on the brick connections that are currently open.
@@ -214,7 +214,7 @@ impl BrickConnections {
     }
 
     fn all(&self) -> Vec<Arc<BrickLink>> {
-        self.links.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.links.read().clone()
     }
 
     /// Starts connecting to those `bricks` that are new, and waits until each has been tried once. Returns
@@ -247,7 +247,7 @@ impl BrickConnections {
                     changes: AtomicU32::new(0),
                 });
                 link.configure(brick)?;
-                self.links.write().unwrap_or_else(PoisonError::into_inner).push(Arc::clone(&link));
+                self.links.write().push(Arc::clone(&link));
                 let links = Arc::clone(self);
                 let thread = std::thread::Builder::new().name(format!("brick/{}", all.len()));
                 thread.spawn(move || links.maintain(&link))?;
@@ -268,12 +268,12 @@ impl BrickConnections {
 
     /// Registers the current graph, for reopening files and for failover decisions.
     pub fn set_volume(&self, volume: &Arc<client::Volume>) {
-        *locked(&self.volume) = Arc::downgrade(volume);
+        *self.volume.lock() = Arc::downgrade(volume);
     }
 
     /// The current graph, unless it has been dropped.
     pub fn volume(&self) -> Option<Arc<client::Volume>> {
-        locked(&self.volume).upgrade()
+        self.volume.lock().upgrade()
     }
 
     /// Whether the brick of a `protocol/client` translator is connected.
@@ -299,7 +299,7 @@ impl BrickConnections {
             count += 1;
             let why = match connected {
                 Ok(connection) => {
-                    *locked(&link.current) = Some(Arc::clone(&connection));
+                    *link.current.lock() = Some(Arc::clone(&connection));
                     if link.is_removed.load(Acquire) {
                         link.remove();
                     }
@@ -314,14 +314,14 @@ impl BrickConnections {
                     let ended = connection.run_timers(&link.liveness);
                     self.note_connection_change(link);
                     link.liveness.close();
-                    *locked(&link.current) = None;
+                    *link.current.lock() = None;
                     // Cancel waiting calls only now, so that their callers see the new epoch.
                     connection.close();
                     ended.to_string()
                 }
                 Err(why) => why.to_string(),
             };
-            let previous = std::mem::replace(&mut *locked(&link.last_error), why.clone());
+            let previous = std::mem::replace(&mut *link.last_error.lock(), why.clone());
             if why != previous && !link.is_removed.load(Acquire) {
                 tracing::warn!("no connection to {}: {why}", link.translator.name);
             }
@@ -337,7 +337,7 @@ impl BrickConnections {
             .all()
             .into_iter()
             .filter(|link| link.connection().is_none() && !link.is_removed.load(Acquire));
-        let tell = |link: Arc<BrickLink>| format!("{}: {}", link.brick(), locked(&link.last_error));
+        let tell = |link: Arc<BrickLink>| format!("{}: {}", link.brick(), link.last_error.lock());
         missing.map(tell).collect::<Vec<_>>().join("; ")
     }
 
@@ -387,7 +387,7 @@ impl Transport for BrickConnections {
     }
 
     fn retention(&self) -> Duration {
-        let links = self.links.read().unwrap_or_else(PoisonError::into_inner);
+        let links = self.links.read();
         let current = links.iter().filter(|link| !link.is_removed.load(Acquire));
         ping_timeout::retention(
             current.map(|link| link.liveness.ping_timeout_s()).max().unwrap_or_default().into(),

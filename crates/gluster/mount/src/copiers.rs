@@ -1,10 +1,10 @@
 //! Threads that copy and encrypt large transfers, while the reactor goes on with other requests.
 
 use std::io;
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, Mutex};
 
-use crate::sync::locked;
+use parking_lot::Mutex;
 
 /// A smaller transfer takes less time than waking a thread.
 const BYTES_MIN: usize = 128 << 10;
@@ -32,7 +32,7 @@ impl Copiers {
         let receiver: Arc<Mutex<Receiver<Job>>> = Arc::new(receiver.into());
         for _ in 0..count {
             let jobs: Arc<Mutex<Receiver<Job>>> = Arc::clone(&receiver);
-            let work = move || std::iter::from_fn(|| locked(&jobs).recv().ok()).for_each(|job| job());
+            let work = move || std::iter::from_fn(|| jobs.lock().recv().ok()).for_each(|job| job());
             std::thread::Builder::new().name("copier".to_owned()).spawn(work)?;
         }
         Ok(Self((count > 0).then_some(sender)))

@@ -1,10 +1,9 @@
 //! The supplementary groups of the processes that use a mount. FUSE requests carry only the primary one.
 
 use std::collections::HashMap;
-use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use crate::sync::locked;
+use parking_lot::Mutex;
 
 /// The sender of a FUSE request. `pid` is 0 for a process outside the mount's PID namespace.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
@@ -34,7 +33,7 @@ impl GroupCache {
             return Some(Vec::new());
         }
         let cached =
-            locked(&self.known).get(&process).filter(|(since, _)| since.elapsed() < self.timeout).cloned();
+            self.known.lock().get(&process).filter(|(since, _)| since.elapsed() < self.timeout).cloned();
         cached.map(|(_, groups)| groups).or_else(|| self.reread(process))
     }
 
@@ -44,7 +43,7 @@ impl GroupCache {
             return None;
         }
         let groups = groups_in(&status(&process.pid.to_string())?, process)?;
-        let known = &mut *locked(&self.known);
+        let known = &mut *self.known.lock();
         known.retain(|_, (since, _)| since.elapsed() < self.timeout);
         known.insert(process, (Instant::now(), groups.clone()));
         Some(groups)

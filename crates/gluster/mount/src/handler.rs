@@ -24,8 +24,8 @@ mod timeouts;
 mod xattrs;
 
 use std::os::unix::ffi::OsStrExt;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_lock::{RwLock, RwLockReadGuard};
@@ -35,6 +35,7 @@ use gluster_client::{DirStream, FileSystem, Handle, Inode, WriteFailure};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, ROOT};
+use parking_lot::Mutex;
 use supervisor::mount::Traffic;
 
 use crate::connections::BrickConnections;
@@ -45,7 +46,6 @@ use crate::kernel_cache::{KernelCache, PendingReply};
 use crate::meta;
 use crate::nodes::{HandleTable, Nodes};
 use crate::options::MountRequest;
-use crate::sync::locked;
 use closing::Closing;
 pub use graph_switch::Pause;
 use hold::Hold;
@@ -212,7 +212,7 @@ impl Handler {
     pub async fn serve(self: Arc<Self>, call: Call) {
         let request = call.request();
         match request.operation {
-            Operation::Interrupt(unique) => return locked(&self.waiters).interrupt(unique),
+            Operation::Interrupt(unique) => return self.waiters.lock().interrupt(unique),
             Operation::Ioctl(args, _) if args.cmd == UPGRADE => return Box::pin(self.upgrade(call)).await,
             _ => {}
         }
@@ -255,7 +255,7 @@ impl Handler {
             // again.
             outcome = Err(Errno::STALE);
         }
-        if let Some(attr) = locked(&self.retries).observe(&request, &outcome) {
+        if let Some(attr) = self.retries.lock().observe(&request, &outcome) {
             return call.answer(Ok(Answer::Attr(AttrOut::new(attr, Duration::ZERO))));
         }
         self.check_pages(&pending, &request, &mut outcome).await;

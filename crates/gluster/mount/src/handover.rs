@@ -4,14 +4,12 @@ use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::fs::FileExt;
-use std::sync::Mutex;
 
 use fuse::Server;
+use parking_lot::Mutex;
 use rustix::fs::{MemfdFlags, memfd_create};
 use supervisor::mount::{resume_session, session_data};
 use supervisor::{HandoverRecord, Supervisor, Table};
-
-use crate::sync::locked;
 
 const SESSION: &str = "session";
 const VOLFILE: &str = "volfile";
@@ -47,7 +45,7 @@ impl HandoverStore {
     }
 
     fn save(&self, name: &str, data: &[u8], fds: &[BorrowedFd<'_>]) -> io::Result<()> {
-        locked(&self.supervisor).store(name, data, fds)
+        self.supervisor.lock().store(name, data, fds)
     }
 
     /// The shared-memory table of this name that the previous worker process left behind, or a new one. A new
@@ -139,6 +137,6 @@ impl HandoverStore {
     /// Tells the supervisor that the worker continues despite a stop signal, and must still be restarted if
     /// it dies.
     pub fn stay(&self) -> io::Result<()> {
-        locked(&self.supervisor).cancel_stop()
+        self.supervisor.lock().cancel_stop()
     }
 }

@@ -11,7 +11,7 @@ use std::collections::{HashSet, VecDeque};
 use std::ffi::OsStr;
 use std::os::fd::AsRawFd;
 use std::sync::mpsc::{RecvTimeoutError, channel};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use fuse::abi::InitFlags;
@@ -20,12 +20,12 @@ use futures_channel::oneshot;
 use gluster_client::LogicalTime;
 use gluster_format::Gfid;
 use gluster_format::lease::KERNEL_CACHE_MAX;
+use parking_lot::Mutex;
 use rustc_hash::FxHashSet;
 use threads::ThreadPool;
 
 use crate::connections::{BrickConnections, uptime};
 use crate::nodes::Nodes;
-use crate::sync::locked;
 use page_sources::PageSources;
 
 /// How long to wait between a reply and its invalidation. A reply takes effect only when the requesting
@@ -139,7 +139,7 @@ impl KernelCache {
         }
         let gfid = self.nodes.gfid(node)?;
         // A recall either precedes this lock, and ends the coverage, or finds the entry recorded under it.
-        let mut cached = locked(&self.cached);
+        let mut cached = self.cached.lock();
         let now = uptime();
         let timeout =
             connections.leased_until(&gfid, pending.since)?.saturating_sub(now).min(KERNEL_CACHE_MAX);
@@ -176,7 +176,7 @@ impl KernelCache {
         inodes: &[Gfid],
     ) -> bool {
         // A recall either precedes this, and ends the coverage, or finds the entry.
-        let is_tracked: bool = locked(&self.page_sources).add(node, inodes, pending.since);
+        let is_tracked: bool = self.page_sources.lock().add(node, inodes, pending.since);
         let is_covered =
             |inode| connections.leased_until(inode, pending.since).is_none_or(|until| until > uptime());
         is_tracked && inodes.iter().all(is_covered)
@@ -188,12 +188,12 @@ impl KernelCache {
         let is_leased = |inode: &Gfid, since| {
             connections.leased_until(inode, since).is_some_and(|until| until > uptime())
         };
-        locked(&self.page_sources).take_if_outdated(node, interval, is_leased)
+        self.page_sources.lock().take_if_outdated(node, interval, is_leased)
     }
 
     /// Called when the kernel has forgotten a node, and with it its pages.
     pub fn forget(&self, node: u64) {
-        locked(&self.page_sources).forget(node);
+        self.page_sources.lock().forget(node);
     }
 
     /// Invalidates a node's cached attributes. Never blocks.
@@ -231,7 +231,7 @@ impl KernelCache {
     ) {
         let is_old = |cached: &CachedEntry| cached.node == old.0 && cached.name.as_deref() == Some(old.1);
         if self.timeout(connections, pending, node, Some(name)) == Some(Duration::ZERO)
-            && locked(&self.cached).iter().any(is_old)
+            && self.cached.lock().iter().any(is_old)
         {
             let name = name.to_owned();
             self.spawn_notifier(move |kernel| _ = kernel.expire(node, &name));
@@ -263,7 +263,7 @@ impl KernelCache {
 
     fn entries(&self, is_meant: impl Fn(&Gfid) -> bool) -> Vec<CachedEntry> {
         let now: Duration = uptime();
-        locked(&self.cached).iter().filter(|it| is_meant(&it.gfid) && !it.has_expired(now)).cloned().collect()
+        self.cached.lock().iter().filter(|it| is_meant(&it.gfid) && !it.has_expired(now)).cloned().collect()
     }
 
     /// Invalidates all attributes and dentries in the background.
@@ -278,7 +278,7 @@ impl KernelCache {
         let entries: Vec<CachedEntry> = self.entries(|gfid| meant.contains(gfid));
         let mut pages: Vec<(Gfid, u64)> = Vec::new();
         for gfid in &inodes {
-            let dependents: Vec<u64> = locked(&self.page_sources).take_dependents(gfid);
+            let dependents: Vec<u64> = self.page_sources.lock().take_dependents(gfid);
             pages.extend(dependents.into_iter().chain(self.nodes.find(gfid)).map(|node| (*gfid, node)));
         }
         self.start(inodes, Invalidation { entries, pages }, then);

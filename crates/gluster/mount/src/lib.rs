@@ -34,7 +34,7 @@ mod rebalance;
 mod requests;
 mod start;
 mod statedump;
-mod sync;
+
 mod tcp;
 mod volfile;
 mod volfile_servers;

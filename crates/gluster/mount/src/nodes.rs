@@ -1,17 +1,17 @@
 //! The kernel's node ids and file handles. Each also has a record in shared memory, from which a successor restores it.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use fuse::abi::ROOT_ID;
 use fuse::{Errno, Pruning, Unique};
 use gluster_client::Inode;
 use gluster_format::{Gfid, ROOT};
+use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 use supervisor::{Slot, Table};
 use uuid::Uuid;
 
 use crate::meta;
-use crate::sync::locked;
 
 /// The inode number that stat(2) shows for a gfid (`gfid_to_ino`).
 pub fn inode_number(gfid: &Gfid) -> u64 {
@@ -94,23 +94,23 @@ impl Nodes {
 
     /// Registers the mount's root, which is looked up at its first use.
     pub fn register_root(&self, gfid: &Gfid) {
-        let (all, (high, low)) = (&mut *locked(&self.all), Uuid::from_bytes(*gfid).as_u64_pair());
+        let (all, (high, low)) = (&mut *self.all.lock(), Uuid::from_bytes(*gfid).as_u64_pair());
         all.objects.insert(ROOT_ID, (all.records.insert([ROOT_ID, high, low, 1]), None));
     }
 
     /// Whether `gfid` is the mount's root, which may be a subdirectory of the volume.
     pub fn is_root(&self, gfid: &Gfid) -> bool {
-        locked(&self.all).gfid(ROOT_ID) == Some(*gfid)
+        self.all.lock().gfid(ROOT_ID) == Some(*gfid)
     }
 
     /// Registers an inode and increments its lookup count. Returns its node ID.
     pub fn register(&self, inode: Arc<Inode>) -> u64 {
-        let mut all = locked(&self.all);
+        let mut all = self.all.lock();
         let (node, (high, low)) = (all.id(&inode.gfid), Uuid::from_bytes(inode.gfid).as_u64_pair());
         let slot = all.put([node, high, low, 0], inode);
         let lookups = all.records.get(slot)[LOOKUPS];
         all.records.set(slot, LOOKUPS, lookups + 1);
-        locked(&self.pruning).looked_up(node);
+        self.pruning.lock().looked_up(node);
         node
     }
 
@@ -124,49 +124,49 @@ impl Nodes {
         node: u64,
         resolve: impl AsyncFnOnce(Gfid) -> Result<Arc<Inode>, Errno>,
     ) -> Result<Arc<Inode>, Errno> {
-        if let Some(inode) = locked(&self.all).get(node) {
+        if let Some(inode) = self.all.lock().get(node) {
             return Ok(inode);
         }
         let inode = resolve(self.gfid(node).ok_or(Errno::STALE)?).await?;
-        locked(&self.all).replace(node, Arc::clone(&inode));
+        self.all.lock().replace(node, Arc::clone(&inode));
         Ok(inode)
     }
 
     pub fn gfid(&self, node: u64) -> Option<Gfid> {
-        locked(&self.all).gfid(node)
+        self.all.lock().gfid(node)
     }
 
     /// The node id of a gfid, if the kernel knows it.
     pub fn find(&self, gfid: &Gfid) -> Option<u64> {
-        let all = locked(&self.all);
+        let all = self.all.lock();
         Some(all.id(gfid)).filter(|node| all.objects.contains_key(node))
     }
 
     /// The IDs of all nodes that the kernel knows.
     pub fn ids(&self) -> Vec<u64> {
-        locked(&self.all).objects.keys().copied().collect()
+        self.all.lock().objects.keys().copied().collect()
     }
 
     /// The number of nodes that the kernel knows.
     pub fn count(&self) -> usize {
-        locked(&self.all).objects.len()
+        self.all.lock().objects.len()
     }
 
     /// Replaces every inode with its counterpart in a new graph.
     pub fn switch_graph(&self, adopt: impl Fn(&Inode) -> Option<Arc<Inode>>) {
-        for (_, inode) in locked(&self.all).objects.values_mut() {
+        for (_, inode) in self.all.lock().objects.values_mut() {
             *inode = inode.take().and_then(|inode| adopt(&inode));
         }
     }
 
     /// Subtracts `times` from a node's lookup count, and drops the node at zero.
     pub fn forget(&self, node: u64, times: u64) {
-        let mut all = locked(&self.all);
+        let mut all = self.all.lock();
         let Some(&(slot, _)) = all.objects.get(&node) else { return };
         match all.records.get(slot)[LOOKUPS].saturating_sub(times) {
             0 if node != ROOT_ID => {
                 all.remove(node);
-                locked(&self.pruning).forgotten(node);
+                self.pruning.lock().forgotten(node);
             }
             lookups => all.records.set(slot, LOOKUPS, lookups),
         }
@@ -186,7 +186,7 @@ impl<T> HandleTable<T> {
     /// FUSE request that opened it, because that id is never reused and stays the same if the kernel resends
     /// the request.
     pub fn add(&self, request: Unique, node: u64, flags: u32, opened: T) -> u64 {
-        locked(&self.0).put([request.number(), node, flags.into()], Arc::new(opened));
+        self.0.lock().put([request.number(), node, flags.into()], Arc::new(opened));
         request.number()
     }
 
@@ -195,13 +195,13 @@ impl<T> HandleTable<T> {
     /// # Errors
     /// EBADF if the handle is unknown or not restored yet.
     pub fn get(&self, fh: u64) -> Result<Arc<T>, Errno> {
-        locked(&self.0).get(fh).ok_or(Errno::BADF)
+        self.0.lock().get(fh).ok_or(Errno::BADF)
     }
 
     /// The node ID and open flags of a file handle that the previous daemon process had open and this one has
     /// not reopened yet.
     pub fn inherited(&self, fh: u64) -> Option<(u64, u32)> {
-        let all = locked(&self.0);
+        let all = self.0.lock();
         let (slot, None) = all.objects.get(&fh)? else { return None };
         let [_, node, flags] = all.records.get(*slot);
         Some((node, flags as u32))
@@ -209,29 +209,29 @@ impl<T> HandleTable<T> {
 
     /// The node ID of each open file or directory.
     pub fn nodes(&self) -> Vec<u64> {
-        locked(&self.0).records.iter().map(|(_, [_, node, _])| node).collect()
+        self.0.lock().records.iter().map(|(_, [_, node, _])| node).collect()
     }
 
     /// All FUSE file handles, including those from before a daemon restart that have not been reopened yet.
     pub fn handles(&self) -> Vec<u64> {
-        locked(&self.0).objects.keys().copied().collect()
+        self.0.lock().objects.keys().copied().collect()
     }
 
     /// All open files or directories with their FUSE handles, except those from before a daemon restart that
     /// have not been reopened yet.
     pub fn entries(&self) -> Vec<(u64, Arc<T>)> {
-        locked(&self.0).objects.iter().filter_map(|(fh, (_, opened))| Some((*fh, opened.clone()?))).collect()
+        self.0.lock().objects.iter().filter_map(|(fh, (_, opened))| Some((*fh, opened.clone()?))).collect()
     }
 
     /// Replaces the open file or directory behind the FUSE handle `fh`, unless the handle has been closed
     /// meanwhile.
     pub fn replace(&self, fh: u64, opened: T) {
-        locked(&self.0).replace(fh, Arc::new(opened));
+        self.0.lock().replace(fh, Arc::new(opened));
     }
 
     /// Unregisters a FUSE file handle, and returns its open file or directory. Returns `None` if that has not
     /// been reopened since a daemon restart.
     pub fn remove(&self, fh: u64) -> Option<Arc<T>> {
-        locked(&self.0).remove(fh)
+        self.0.lock().remove(fh)
     }
 }

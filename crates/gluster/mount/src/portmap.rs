@@ -1,13 +1,14 @@
 //! Looks up bricks' TCP ports in `glusterd`'s port mapper.
 
 use std::io;
-use std::sync::{Mutex, OnceLock};
+use std::sync::OnceLock;
 
 use gluster_format::handshake::{DumpReply, PortByBrick, PortByBrickReply};
 use gluster_format::program::{DUMP, FOP, PORTMAP, Portmap};
 use gluster_format::xdr::{Reader, Xdr};
 use gluster_rpc::client::{call, protocol_error};
 use mount_options::glusterfs::Family;
+use parking_lot::Mutex;
 use supervisor::Table;
 use xxhash_rust::xxh64::xxh64;
 

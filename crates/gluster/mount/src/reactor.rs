@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::SeqCst;
-use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::{Duration, Instant};
 
@@ -17,11 +17,10 @@ use futures_util::StreamExt;
 use futures_util::future::LocalBoxFuture;
 use futures_util::stream::FuturesUnordered;
 use gluster_client::Task;
+use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 use rustix::event::epoll::{self, CreateFlags, Event, EventData, EventFlags};
 use rustix::event::{EventfdFlags, Timespec, eventfd};
-
-use crate::sync::locked;
 
 /// How long to busy-poll after an event. An application's next request, or a nearby brick's reply, often
 /// arrives faster than a sleeping CPU wakes up.
@@ -112,7 +111,7 @@ impl Reactor {
     /// # Errors
     /// If epoll refuses the descriptor.
     pub fn watch(&self, source: Arc<dyn Source>) -> io::Result<()> {
-        let mut registrations = locked(&self.registrations);
+        let mut registrations = self.registrations.lock();
         epoll::add(&self.epoll, source.as_fd(), key(&*source), EventFlags::IN)?;
         registrations.sources.insert(key(&*source).u64(), source);
         Ok(())
@@ -128,26 +127,26 @@ impl Reactor {
 
     pub fn unwatch(&self, source: &impl Source) {
         let _ = epoll::delete(&self.epoll, source);
-        let removed = locked(&self.registrations).sources.remove(&key(source).u64());
+        let removed = self.registrations.lock().sources.remove(&key(source).u64());
         drop(removed);
     }
 
     /// Makes the event loop call [`Source::flush`] once, when all tasks are idle, so that what they have
     /// queued on `source` is sent in one batch.
     pub fn flush_soon(&self, source: Arc<dyn Source>) {
-        locked(&self.registrations).to_flush.push(source);
+        self.registrations.lock().to_flush.push(source);
         self.notify();
     }
 
     pub fn spawn(&self, task: Task) {
-        locked(&self.registrations).spawned.push(task);
+        self.registrations.lock().spawned.push(task);
         self.notify();
     }
 
     /// Returns a receiver that completes after `duration`.
     pub fn after(&self, duration: Duration) -> oneshot::Receiver<()> {
         let (sender, receiver) = oneshot::channel();
-        locked(&self.registrations).timers.entry(Instant::now() + duration).or_default().push(sender);
+        self.registrations.lock().timers.entry(Instant::now() + duration).or_default().push(sender);
         self.notify();
         receiver
     }
@@ -158,7 +157,7 @@ impl Reactor {
         let mut spins_from = Instant::now();
         while !self.has_ended.load(SeqCst) {
             self.has_work.store(false, SeqCst);
-            let mut registrations = locked(&self.registrations);
+            let mut registrations = self.registrations.lock();
             let now = Instant::now();
             while let Some(due) = registrations.timers.first_entry().filter(|first| *first.key() <= now) {
                 due.remove().into_iter().for_each(|timer| _ = timer.send(()));
@@ -167,11 +166,11 @@ impl Reactor {
             let next_timer = registrations.timers.first_key_value().map(|(due, _)| *due);
             drop(registrations);
             while let Poll::Ready(Some(())) = tasks.poll_next_unpin(&mut Context::from_waker(&waker)) {}
-            let to_flush = std::mem::take(&mut locked(&self.registrations).to_flush);
+            let to_flush = std::mem::take(&mut self.registrations.lock().to_flush);
             to_flush.into_iter().for_each(Source::flush);
             self.wait(&mut events, next_timer, &mut spins_from);
             for event in events.drain(..) {
-                let source = locked(&self.registrations).sources.get(&{ event.data }.u64()).cloned();
+                let source = self.registrations.lock().sources.get(&{ event.data }.u64()).cloned();
                 source.into_iter().for_each(|source| source.ready(&mut |task| tasks.push(task)));
             }
         }

@@ -5,9 +5,9 @@ use std::ffi::OsString;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{RecvTimeoutError, channel};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use clap::{CommandFactory, Parser};
@@ -16,12 +16,12 @@ use gluster_api::rebalance::{NodeState, RebalanceMode, TaskStatus};
 use gluster_client::{Errno, RebalancePlan, RebalanceProgress, Volume};
 use observe::{Kind, Program, Progress, Subject};
 use os::atomic_file::{AtomicFile, DEFAULT_MODE, Durability};
+use parking_lot::Mutex;
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
 use crate::connections::BrickConnections;
 use crate::error::DaemonError;
-use crate::sync::locked;
 use crate::volfile::{self, Overrides, Volfile};
 
 /// How often the rebalance process writes its progress to the state file for `glusterd`.
@@ -111,7 +111,7 @@ fn run(arguments: &Arguments, state: &mut NodeState) -> Result<TaskStatus, Daemo
     let subject = Arc::new(Mutex::new(Subject::new(Kind::Volume, name, "")));
     let observed = Arc::clone(&subject);
     let _registration =
-        observe::serve(Program::GlusterRebalance, name, move || vec![locked(&observed).clone()]);
+        observe::serve(Program::GlusterRebalance, name, move || vec![observed.lock().clone()]);
     std::thread::scope(|scope| {
         let (sender, receiver) = channel();
         let (plan, progress) = (&plan, &progress);
@@ -120,7 +120,7 @@ fn run(arguments: &Arguments, state: &mut NodeState) -> Result<TaskStatus, Daemo
             let ended = receiver.recv_timeout(REPORT_PERIOD);
             progress.stop.fetch_or(signals.pending().next().is_some(), Relaxed);
             *state = meter.read(progress);
-            locked(&subject).progress = Some(status_progress(state, progress));
+            subject.lock().progress = Some(status_progress(state, progress));
             match ended {
                 Ok(outcome) => return outcome,
                 Err(RecvTimeoutError::Timeout) => save(&arguments.state_file, state),

@@ -2,18 +2,18 @@
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::sync::Arc;
 use std::sync::mpsc::{Sender, channel};
-use std::sync::{Arc, Mutex};
 use std::task::Poll;
 
 use fuse::{Call, Ring, Server};
 use futures_util::FutureExt;
 use gluster_client::BackgroundTasks;
+use parking_lot::Mutex;
 
 use crate::handler::Handler;
 use crate::identity;
 use crate::reactor::{Reactor, Source, Start};
-use crate::sync::locked;
 
 /// The most FUSE requests to read from the kernel before running any, so that the resulting calls go to the
 /// bricks together.
@@ -64,7 +64,7 @@ pub fn serve(
 
 impl Mount {
     fn start_background(&self, start: Start<'_>) {
-        if let Some(background) = locked(&self.background).take() {
+        if let Some(background) = self.background.lock().take() {
             start(Box::pin(background.run()));
         }
     }
@@ -88,7 +88,7 @@ impl<T> AsFd for Requests<T> {
 impl Source for Requests<Server> {
     fn ready(self: Arc<Self>, start: Start<'_>) {
         self.mount.start_background(start);
-        let mut server = locked(&self.channel);
+        let mut server = self.channel.lock();
         for _ in 0..BATCH_MAX {
             match server.try_next() {
                 Ok(Poll::Ready(Some(call))) => start(Box::pin(self.mount.task(call))),
@@ -108,7 +108,7 @@ impl Requests<Ring> {
 impl Source for Requests<Ring> {
     fn ready(self: Arc<Self>, start: Start<'_>) {
         self.mount.start_background(start);
-        let received: io::Result<bool> = locked(&self.channel).receive(|call| {
+        let received: io::Result<bool> = self.channel.lock().receive(|call| {
             let this: Arc<Self> = Arc::clone(&self);
             start(Box::pin(self.mount.task(call).map(move |()| this.submit_soon())));
         });
@@ -119,7 +119,7 @@ impl Source for Requests<Ring> {
     }
 
     fn flush(self: Arc<Self>) {
-        if let Err(why) = locked(&self.channel).submit() {
+        if let Err(why) = self.channel.lock().submit() {
             self.mount.end(&*self, Err(why));
         }
     }

@@ -5,17 +5,17 @@ mod standing;
 use std::io::{ErrorKind, PipeReader};
 use std::net::SocketAddr;
 use std::os::fd::{AsFd, BorrowedFd};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use gluster_format::program::{CALLBACK, Callback};
 use gluster_format::record::MARK_BYTES;
 use gluster_format::rpc::Call;
+use parking_lot::Mutex;
 
 use crate::admission::Admission;
 use crate::listener::KEEPALIVE_INTERVAL;
-use crate::lock;
 use crate::socket::{Progress, Socket};
 use crate::stream::{Inbox, Outbox};
 
@@ -154,7 +154,7 @@ impl<S> Connection<S> {
         if self.events.fetch_add(1, Ordering::AcqRel) != 0 {
             return Received::Nothing;
         }
-        let mut inbox = lock(&self.inbox);
+        let mut inbox = self.inbox.lock();
         let mut is_read_empty = has_ended;
         loop {
             let seen = self.events.load(Ordering::Acquire);
@@ -229,7 +229,7 @@ impl<S> Connection<S> {
     pub fn send(&self, parts: &[&[u8]]) {
         let length: usize = parts.iter().map(|part| part.len()).sum();
         self.sent.fetch_add((MARK_BYTES + length) as u64, Ordering::Relaxed);
-        let mut outbox = lock(&self.outbox);
+        let mut outbox = self.outbox.lock();
         if !outbox.is_empty() {
             // The next writability event flushes the queue and resumes reading calls.
             outbox.queue(parts);
@@ -243,7 +243,7 @@ impl<S> Connection<S> {
     pub(super) fn send_spliced(&self, parts: [&[u8]; 2], pipe: &PipeReader, length: usize) {
         self.sent
             .fetch_add((MARK_BYTES + parts[0].len() + parts[1].len() + length) as u64, Ordering::Relaxed);
-        let mut outbox = lock(&self.outbox);
+        let mut outbox = self.outbox.lock();
         if outbox.send_spliced(&self.socket, parts, pipe, length).is_err() {
             self.close();
         }
@@ -262,7 +262,7 @@ impl<S> Connection<S> {
         if records.len() < 2 {
             return records.for_each(|parts| self.send(&parts.each_ref().map(Vec::as_slice)));
         }
-        let mut outbox = lock(&self.outbox);
+        let mut outbox = self.outbox.lock();
         let (was_empty, before): (bool, usize) = (outbox.is_empty(), outbox.len());
         records.for_each(|parts| outbox.queue(&parts.each_ref().map(Vec::as_slice)));
         self.sent.fetch_add((outbox.len() - before) as u64, Ordering::Relaxed);
@@ -281,7 +281,7 @@ impl<S> Connection<S> {
 
     /// Sends queued replies. Returns whether the backlog is still too large to accept further calls.
     pub(super) fn flush(&self) -> bool {
-        let mut outbox = lock(&self.outbox);
+        let mut outbox = self.outbox.lock();
         if outbox.flush(&self.socket).is_err() {
             self.close();
             return false;

@@ -17,11 +17,12 @@ mod stream;
 mod tls_config;
 
 use std::io::PipeReader;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use gluster_format::record::RECORD_BYTES_MAX;
 use gluster_format::rpc::{AcceptError, Call, Reply};
 use gluster_format::xdr::Reader;
+use parking_lot::{Mutex, MutexGuard};
 
 pub use connection::Connection;
 pub use listener::{LISTEN_BACKLOG, Listener};
@@ -94,8 +95,4 @@ pub(crate) fn header(xid: u32, outcome: Result<(), AcceptError>) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(40);
     Reply { xid, outcome }.write(&mut bytes);
     bytes
-}
-
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -6,11 +6,12 @@ use std::collections::HashMap;
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
 
 use gluster_format::rpc::Message;
 use gluster_format::xdr::Reader;
+use parking_lot::{Mutex, MutexGuard};
 use rustix::event::epoll::{self, CreateFlags, EventData, EventFlags};
 use rustix::event::{EventfdFlags, eventfd};
 use rustix::io::Errno;
@@ -18,7 +19,7 @@ use rustix::process::{Resource, getrlimit};
 
 use super::admission::Admission;
 use super::connection::{Connection, Received};
-use super::{LISTEN_BACKLOG, Listener, LogLimit, Outcome, Service, header, lock};
+use super::{LISTEN_BACKLOG, Listener, LogLimit, Outcome, Service, header};
 
 /// The largest receive buffer that a thread keeps for reuse between calls.
 const SPARE_BYTES_MAX: usize = 256 << 10;
@@ -91,7 +92,7 @@ impl<S: Service> Server<S> {
     }
 
     fn table(&self) -> MutexGuard<'_, HashMap<u64, Arc<Connection<S::Session>>>> {
-        lock(&self.connections)
+        self.connections.lock()
     }
 
     /// The connection with this ID, if it is still open.
@@ -282,7 +283,7 @@ impl<S: Service> Server<S> {
     fn disconnect(&self, connection: &Arc<Connection<S::Session>>) {
         if self.table().remove(&connection.id).is_some() {
             if let Some(peer) = connection.peer {
-                lock(&self.admission).leave(connection.id, peer.ip());
+                self.admission.lock().leave(connection.id, peer.ip());
             }
             connection.close();
             let _ = epoll::delete(&self.epoll, &**connection);

@@ -3,14 +3,13 @@
 use std::cell::RefCell;
 use std::io::{self, ErrorKind, IoSlice, PipeReader, Write};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::sync::{Mutex, OnceLock};
+use std::sync::OnceLock;
 
+use parking_lot::Mutex;
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, SendAncillaryBuffer, SendFlags, Shutdown};
 use rustix::pipe::{SpliceFlags, splice};
 use tls::Session;
-
-use crate::lock;
 
 /// The most ciphertext that one system call moves. It should still be in the processor's cache when it is used.
 const TLS_BATCH_BYTES: usize = 256 << 10;
@@ -70,11 +69,11 @@ impl Socket {
 
     /// The common name in the peer's verified certificate. `None` without TLS.
     pub fn peer_name(&self) -> Option<String> {
-        lock(self.session.get()?).peer_name()
+        self.session.get()?.lock().peer_name()
     }
 
     pub fn channel_binding(&self) -> Option<tls::ChannelBinding> {
-        lock(self.session.get()?).channel_binding()
+        self.session.get()?.lock().channel_binding()
     }
 
     pub fn is_encrypted(&self) -> bool {
@@ -116,7 +115,7 @@ impl Socket {
             let room: usize = (wanted + TLS_RECORD_BYTES).min(TLS_BATCH_BYTES);
             let read = rustix::net::recv(self, &mut ciphertext[..room], RecvFlags::DONTWAIT);
             let (length, progress) = interpret(read.map(|(length, _)| length), room)?;
-            self.decrypt(&mut lock(session), &ciphertext[..length], bytes).map(|()| progress)
+            self.decrypt(&mut session.lock(), &ciphertext[..length], bytes).map(|()| progress)
         })
     }
 
@@ -150,7 +149,7 @@ impl Socket {
         let (mut rest, mut taken): ([&[u8]; N], usize) = (parts, 0);
         loop {
             // Locking for each batch lets the receiving thread take turns.
-            let mut session = lock(session);
+            let mut session = session.lock();
             if unless_full(session.send(&mut wire))?.is_none() {
                 return Ok((taken, true));
             }

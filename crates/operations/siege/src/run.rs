@@ -1,12 +1,13 @@
 //! Runs the simulated users, one thread each.
 
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use parking_lot::{Mutex, MutexGuard};
 use ureq_proto::client::{Call, RedirectAuthHeaders};
 use ureq_proto::http::header::{ACCEPT, ACCEPT_ENCODING, CONNECTION, USER_AGENT};
 use ureq_proto::http::{HeaderValue, Request, Uri};
@@ -71,7 +72,7 @@ pub fn run(options: &Options, urls: Vec<Uri>, stop: Arc<AtomicBool>) -> io::Resu
 
 impl Siege {
     fn report(&self) -> MutexGuard<'_, Report> {
-        self.report.lock().unwrap_or_else(PoisonError::into_inner)
+        self.report.lock()
     }
 
     fn is_aborted(&self) -> bool {

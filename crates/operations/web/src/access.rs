@@ -6,11 +6,10 @@ mod password;
 mod sessions;
 
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Mutex;
 
 use http_server::{Request, Response, Status};
+use parking_lot::Mutex;
 
-use crate::locked;
 pub use certificate::source as certificate_source;
 use local_user::LocalUsers;
 pub use password::{PASSWORD_BYTES_MAX, PasswordFile};
@@ -49,7 +48,7 @@ impl Gate {
                 users.check(request.client()).err().map(|why| Response::error(Status::Forbidden, &why))
             }
             Self::Password(sessions) => {
-                (!locked(sessions).is_open(token(request))).then(|| unauthorized("sign in first"))
+                (!sessions.lock().is_open(token(request))).then(|| unauthorized("sign in first"))
             }
         }
     }
@@ -60,9 +59,9 @@ impl Gate {
             return Response::error(Status::NotFound, "this console has no password");
         };
         if request.method() == "POST" {
-            return locked(sessions).open(request.client().ip(), request.body());
+            return sessions.lock().open(request.client().ip(), request.body());
         }
-        locked(sessions).close(token(request));
+        sessions.lock().close(token(request));
         Response::error(Status::Ok, "signed out")
     }
 }

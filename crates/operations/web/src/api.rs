@@ -1,14 +1,15 @@
 //! The data of each page. It is private to the embedded scripts, and changes with them.
 
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 
 use http_server::{Request, Response, Status};
+use parking_lot::{Mutex, MutexGuard};
 use serde_json::{Value, json};
 
 use crate::board::Board;
+use crate::gzip;
 use crate::history::WHOLE_CLUSTER;
 use crate::picture::Picture;
-use crate::{gzip, locked};
 
 const RECENT_EVENTS: usize = 8;
 const DETAIL_EVENTS: usize = 30;
@@ -21,7 +22,7 @@ static BUILDING: Mutex<()> = Mutex::new(());
 pub fn answer(request: &Request, board: &Board) -> Response {
     let (revision, picture): (u64, Arc<Picture>) =
         board.next(request.query("after").and_then(|text| text.parse().ok()));
-    let _building: MutexGuard<'_, ()> = locked(&BUILDING);
+    let _building: MutexGuard<'_, ()> = BUILDING.lock();
     let id: String = request.query("id").unwrap_or_default();
     let mut page: Value = match request.path() {
         "/api/overview" => json!({

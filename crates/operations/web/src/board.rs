@@ -1,13 +1,13 @@
 //! The current picture and its history, for which browsers wait.
 
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::{Condvar, Mutex};
 use serde_json::Value;
 
 use crate::collect::{Collector, Source};
 use crate::history::History;
-use crate::locked;
 use crate::picture::Picture;
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -38,9 +38,9 @@ impl Board {
             self.collector.discover();
             let sources: Vec<Source> = self.collector.sources();
             let picture: Arc<Picture> = Arc::new(Picture::new(&sources));
-            *locked(&self.current) = (revision, Arc::clone(&picture));
+            *self.current.lock() = (revision, Arc::clone(&picture));
             self.changed.notify_all();
-            locked(&self.history).record(Instant::now(), picture.readings());
+            self.history.lock().record(Instant::now(), picture.readings());
             self.collector
                 .viewers()
                 .pause_unless(begun, INTERVAL, || self.collector.contact_changes() != changes);
@@ -50,15 +50,12 @@ impl Board {
     /// Returns the picture as soon as its revision is not `seen`.
     pub fn next(&self, seen: Option<u64>) -> (u64, Arc<Picture>) {
         self.collector.note_viewer();
-        (self
-            .changed
-            .wait_timeout_while(locked(&self.current), WAIT_MAX, |(revision, _)| Some(*revision) == seen))
-        .unwrap_or_else(PoisonError::into_inner)
-        .0
-        .clone()
+        let mut current = self.current.lock();
+        self.changed.wait_while_for(&mut current, |(revision, _)| Some(*revision) == seen, WAIT_MAX);
+        current.clone()
     }
 
     pub fn history(&self, id: &str) -> Value {
-        locked(&self.history).series(id, Instant::now())
+        self.history.lock().series(id, Instant::now())
     }
 }

@@ -14,11 +14,12 @@ mod tools;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use crate::locked;
+use parking_lot::{Mutex, MutexGuard};
+
 use demand::Demand;
 use local::Local;
 use peer::Peer;
@@ -55,7 +56,9 @@ impl Collector {
             Arc::new(Self { local: Local::start()?, peers, default_port, viewers, contact_changes });
         for target in targets {
             let name: String = target.name().to_owned();
-            locked(&collector.peers)
+            collector
+                .peers
+                .lock()
                 .insert(name, Entry { peer: Peer::start(target, &collector), mentioned: None });
         }
         collector.discover();
@@ -79,13 +82,13 @@ impl Collector {
     /// This node, then every target. Several may lead to the same node.
     pub fn sources(&self) -> Vec<Source> {
         let mut sources: Vec<Source> = vec![Source::local(self.local.report())];
-        sources.extend(locked(&self.peers).values().map(|entry| entry.peer.source()));
+        sources.extend(self.peers.lock().values().map(|entry| entry.peer.source()));
         sources
     }
 
     /// The newest report of the process that made `known`, by whichever address it came.
     fn newest(&self, known: Arc<Report>) -> Arc<Report> {
-        (locked(&self.peers).values().filter_map(|entry| entry.peer.report()))
+        (self.peers.lock().values().filter_map(|entry| entry.peer.report()))
             .filter(|other| other.snapshot().run == known.snapshot().run)
             .max_by_key(|other| other.snapshot().uptime_ms)
             .unwrap_or(known)
@@ -99,7 +102,7 @@ impl Collector {
                 .filter_map(|source| source.report.as_ref())
                 .flat_map(|report| report.mentioned().iter().cloned())
                 .collect();
-        let mut peers: MutexGuard<'_, BTreeMap<String, Entry>> = locked(&self.peers);
+        let mut peers: MutexGuard<'_, BTreeMap<String, Entry>> = self.peers.lock();
         peers.retain(|_, entry| entry.mentioned.is_none_or(|at| at.elapsed() < RETENTION));
         for target in mentioned {
             let has_room: bool = peers.len() < TARGETS_MAX;

@@ -3,7 +3,8 @@
 
 use std::alloc::{Layout, alloc_zeroed, dealloc, handle_alloc_error};
 use std::ptr::NonNull;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::buffer::{ALIGNMENT_BYTES, HEADROOM_BYTES};
 
@@ -50,7 +51,7 @@ fn pool_for(len: usize) -> Option<(&'static Class, MutexGuard<'static, Pool>)> {
     static POOLS: [Mutex<Pool>; CLASSES.len()] =
         [const { Mutex::new(Pool { permanent: Vec::new(), spare: Vec::new(), numbered: 0 }) }; _];
     let index: usize = CLASSES.iter().position(|class| len <= class.capacity)?;
-    Some((&CLASSES[index], POOLS[index].lock().unwrap_or_else(PoisonError::into_inner)))
+    Some((&CLASSES[index], POOLS[index].lock()))
 }
 
 fn layout(capacity: usize) -> Layout {

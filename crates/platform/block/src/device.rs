@@ -7,8 +7,8 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use rustix::fs::{Advice, FallocateFlags, Mode, OFlags};
 
 use crate::buffer::{ALIGNMENT_BYTES, Buffer};
@@ -172,7 +172,7 @@ impl FileDevice {
         if from.is_empty() {
             return Ok(());
         }
-        let watchers = || self.watchers.lock().unwrap_or_else(PoisonError::into_inner);
+        let watchers = || self.watchers.lock();
         let idle = watchers().pop();
         let watcher =
             idle.map_or_else(|| File::open(format!("/proc/self/fd/{}", self.file.as_raw_fd())), Ok)?;

@@ -1,8 +1,9 @@
 //! The audit log of privileged and refused requests. It records only their names, because arguments may be
 //! secrets.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 use crate::peer::Peer;
 use crate::role::Role;
@@ -37,7 +38,7 @@ impl Refusals {
     /// Writes a refused request to the audit log, unless the limit of logged refusals per minute has been
     /// reached.
     pub fn log(&self, uid: u32, pid: u32, request: &str, needed: Role) {
-        let mut window = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut window = self.0.lock();
         if window.0.elapsed() > WINDOW {
             *window = (Instant::now(), 0);
         }

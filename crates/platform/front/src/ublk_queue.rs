@@ -4,11 +4,12 @@ use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::SeqCst;
-use std::sync::{Arc, Mutex, PoisonError};
 
 use block::Buffer;
+use parking_lot::Mutex;
 use rustix::fs::FileType;
 use rustix::io::Errno;
 use ublk::{Device, Operation, Pages, Queue, Tag};
@@ -120,6 +121,6 @@ impl UblkResizer {
     /// # Errors
     /// If the device is gone.
     pub fn update_size(&self) -> io::Result<()> {
-        self.device.lock().unwrap_or_else(PoisonError::into_inner).set_size(self.size_bytes.load(SeqCst))
+        self.device.lock().set_size(self.size_bytes.load(SeqCst))
     }
 }

@@ -1,9 +1,10 @@
 //! A request bundled with the channel for its reply.
 
 use std::io::IoSlice;
-use std::sync::{Arc, MutexGuard};
+use std::sync::Arc;
 
 use block::Buffer;
+use parking_lot::MutexGuard;
 use rustix::io::Errno;
 
 use crate::abi::opcode;

@@ -11,10 +11,11 @@ mod polled;
 mod pool;
 
 use std::io;
+use std::sync::Arc;
 use std::sync::mpsc::sync_channel;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use io_uring::{IoUring, squeue};
+use parking_lot::{Mutex, MutexGuard};
 use rustix::thread::{CpuSet, sched_setaffinity};
 
 use crate::call::Call;
@@ -82,7 +83,7 @@ pub fn serve(
 }
 
 fn locked(pages: &Mutex<Pages>) -> MutexGuard<'_, Pages> {
-    pages.lock().unwrap_or_else(PoisonError::into_inner)
+    pages.lock()
 }
 
 /// Submits a command, and returns its result.

@@ -2,8 +2,9 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::SocketAddr;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
+
+use parking_lot::{Mutex, MutexGuard};
 
 const PERIOD: Duration = Duration::from_secs(60);
 
@@ -26,8 +27,7 @@ impl LogLimit {
     }
 
     fn admits_at(&self, now: Instant, message: u64) -> bool {
-        let mut recent: MutexGuard<'_, Vec<(Instant, u64)>> =
-            self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut recent: MutexGuard<'_, Vec<(Instant, u64)>> = self.0.lock();
         recent.retain(|(at, _)| now.duration_since(*at) < PERIOD);
         let is_admitted: bool =
             recent.len() < MESSAGES_MAX && recent.iter().all(|(_, other)| *other != message);

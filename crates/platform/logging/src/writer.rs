@@ -2,8 +2,10 @@
 
 use std::io::{self, Read, Write};
 use std::os::unix::net::UnixStream;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
+
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use crate::record::Record;
 use crate::sink::Sink;
@@ -74,13 +76,13 @@ impl Queue {
 
     pub fn flush(&self) {
         let is_busy = |state: &mut State| state.is_writing || !state.records.is_empty();
-        drop(self.shared.written.wait_timeout_while(self.shared.lock(), FLUSH_TIMEOUT, is_busy));
+        self.shared.written.wait_while_for(&mut self.shared.lock(), is_busy, FLUSH_TIMEOUT);
     }
 }
 
 impl Shared {
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     fn run(&self, mut sink: Sink, mut wakeups: UnixStream) {

@@ -5,9 +5,9 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Condvar, Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Condvar, Mutex};
 use rustix::net::{SendAncillaryBuffer, SendFlags, sendmsg};
 use units::SECTOR_BYTES;
 use zerocopy::{FromBytes, IntoBytes};
@@ -191,16 +191,13 @@ impl NbdDisk {
             offset: offset.into(),
             length: length.into(),
         };
-        let connections = self.connections.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut connections = self
-            .returned
-            .wait_while(connections, |connections| connections.is_empty())
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut connections = self.connections.lock();
+        self.returned.wait_while(&mut connections, |connections| connections.is_empty());
         // Take the most recently returned slot, which is the most likely to be connected.
         let mut connection = connections.pop().flatten();
         drop(connections);
         let outcome = self.exchange_with_retries(&mut connection, &head, from, into);
-        self.connections.lock().unwrap_or_else(PoisonError::into_inner).push(connection);
+        self.connections.lock().push(connection);
         self.returned.notify_one();
         outcome
     }
@@ -280,7 +277,7 @@ impl block::Device for NbdDisk {
         if len == from.len() {
             return self.write_blocks(from, offset);
         }
-        let _guard = self.unaligned_write_lock.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.unaligned_write_lock.lock();
         let (mut blocks, block) = (vec![0; len], self.block_bytes as usize);
         self.read_blocks(&mut blocks[..block], start)?;
         if len > block {

@@ -2,11 +2,12 @@
 //! [`serve`] is called.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::thread::ThreadId;
 use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use serde::Serialize;
 
 use crate::endpoint::{Endpoint, Request};
@@ -113,7 +114,7 @@ pub fn serve(
 
 impl Shared {
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     fn wait_for_events(&self, after: u64) -> Vec<Event> {
@@ -121,8 +122,8 @@ impl Shared {
         state.forget_absent_readers();
         state.readers.insert(std::thread::current().id(), (after, Instant::now()));
         self.changed.notify_all();
-        let waited = self.changed.wait_timeout_while(state, HEARTBEAT, |state| state.journal.last <= after);
-        waited.unwrap_or_else(PoisonError::into_inner).0.journal.after(after)
+        self.changed.wait_while_for(&mut state, |state| state.journal.last <= after, HEARTBEAT);
+        state.journal.after(after)
     }
 }
 
@@ -154,7 +155,7 @@ pub fn publish(subject: Subject) {
 /// Publishes what the daemon reports now, and withdraws everything else. The caller must hold no lock that the report takes.
 pub fn refresh() {
     let Some(shared) = SHARED.get() else { return };
-    let _in_order = shared.refreshing.lock().unwrap_or_else(PoisonError::into_inner);
+    let _in_order = shared.refreshing.lock();
     let subjects = Subject::merged((shared.report)());
     withdraw(|old| subjects.iter().all(|new| (new.kind, &new.name) != (old.kind, &old.name)));
     subjects.into_iter().for_each(publish);
@@ -190,5 +191,5 @@ pub fn stop() {
     state.forget_absent_readers();
     let last = state.journal.last;
     let is_unread = |state: &mut State| state.readers.values().any(|(seen, _)| *seen < last);
-    drop(shared.changed.wait_timeout_while(state, DRAIN_TIMEOUT, is_unread));
+    shared.changed.wait_while_for(&mut state, is_unread, DRAIN_TIMEOUT);
 }

@@ -1,6 +1,6 @@
 //! Threads, locks and clocks for code that also runs in a deterministic simulation.
 //!
-//! The signatures are those of `std`, and so is the implementation, unless the calling thread has a
+//! The signatures are those of `std`, without poisoning. They use real threads, unless the calling thread has a
 //! [`simulation::Scheduler`]. Then threads are that scheduler's tasks, and clocks show its virtual time. Code
 //! that uses this crate must block, start threads, read clocks and make random decisions through it alone.
 

@@ -1,8 +1,8 @@
 //! An unbounded channel like that of [`std::sync::mpsc`].
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 pub use std::sync::mpsc::{RecvError, RecvTimeoutError, SendError};
-use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use crate::{Condvar, Mutex, MutexGuard};
@@ -31,7 +31,7 @@ pub fn channel<T>() -> (Sender<T>, Receiver<T>) {
 impl<T> Shared<T> {
     #[track_caller]
     fn queue(&self) -> MutexGuard<'_, Queue<T>> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+        self.queue.lock()
     }
 }
 
@@ -74,8 +74,8 @@ impl<T> Receiver<T> {
     /// If nothing is queued, and all senders have been dropped.
     #[track_caller]
     pub fn recv(&self) -> Result<T, RecvError> {
-        let waited = self.0.changed.wait_while(self.0.queue(), Queue::is_awaited);
-        waited.unwrap_or_else(PoisonError::into_inner).values.pop_front().ok_or(RecvError)
+        let mut queue = self.0.changed.wait_while(self.0.queue(), Queue::is_awaited);
+        queue.values.pop_front().ok_or(RecvError)
     }
 
     /// # Errors
@@ -83,7 +83,7 @@ impl<T> Receiver<T> {
     #[track_caller]
     pub fn recv_timeout(&self, timeout: Duration) -> Result<T, RecvTimeoutError> {
         let waited = self.0.changed.wait_timeout_while(self.0.queue(), timeout, Queue::is_awaited);
-        let (mut queue, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        let (mut queue, _) = waited;
         let error =
             if queue.senders == 0 { RecvTimeoutError::Disconnected } else { RecvTimeoutError::Timeout };
         queue.values.pop_front().ok_or(error)

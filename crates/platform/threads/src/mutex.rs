@@ -2,18 +2,17 @@
 
 use std::fmt::{self, Debug, Formatter};
 use std::ops::{Deref, DerefMut};
-use std::sync::{LockResult, PoisonError, TryLockError, TryLockResult};
 
 use crate::simulation::state::{self, Wait};
 use crate::simulation::task;
 
-/// A mutex like [`std::sync::Mutex`].
+/// A mutex like [`parking_lot::Mutex`]. It is never poisoned, because a panic ends the process.
 #[derive(Default)]
-pub struct Mutex<T>(std::sync::Mutex<T>);
+pub struct Mutex<T>(parking_lot::Mutex<T>);
 
 /// Exclusive access to the contents of a [`Mutex`].
 pub struct MutexGuard<'a, T> {
-    pub(crate) inner: std::sync::MutexGuard<'a, T>,
+    pub(crate) inner: parking_lot::MutexGuard<'a, T>,
     /// Declared after `inner`, so that it is dropped once the mutex is free.
     pub(crate) unlock: Unlock<'a, T>,
 }
@@ -29,75 +28,44 @@ impl<T> Drop for Unlock<'_, T> {
     }
 }
 
-/// Converts the value in a lock result, whether it is poisoned or not.
-pub(crate) fn map_result<T, U>(result: LockResult<T>, convert: impl FnOnce(T) -> U) -> LockResult<U> {
-    match result {
-        Ok(value) => Ok(convert(value)),
-        Err(poisoned) => Err(PoisonError::new(convert(poisoned.into_inner()))),
-    }
-}
-
 impl<T> Mutex<T> {
     pub const fn new(value: T) -> Self {
-        Self(std::sync::Mutex::new(value))
+        Self(parking_lot::Mutex::new(value))
     }
 
-    /// Blocks until the mutex is free, and locks it.
-    ///
-    /// # Errors
-    /// If a thread panicked while it held the mutex.
     #[track_caller]
-    pub fn lock(&self) -> LockResult<MutexGuard<'_, T>> {
+    pub fn lock(&self) -> MutexGuard<'_, T> {
         if state::is_simulated() {
             return self.lock_simulated();
         }
-        map_result(self.0.lock(), |inner| self.guard(inner))
+        self.guard(self.0.lock())
     }
 
     #[cold]
     #[track_caller]
-    fn lock_simulated(&self) -> LockResult<MutexGuard<'_, T>> {
+    fn lock_simulated(&self) -> MutexGuard<'_, T> {
         task::maybe_preempt();
         loop {
-            match self.try_lock() {
-                Ok(guard) => return Ok(guard),
-                Err(TryLockError::Poisoned(poisoned)) => return Err(poisoned),
-                Err(TryLockError::WouldBlock) => task::block(self.wait(), None),
-            };
-        }
-    }
-
-    /// Locks the mutex if it is free.
-    ///
-    /// # Errors
-    /// If it is locked, or a thread panicked while it held the mutex.
-    pub fn try_lock(&self) -> TryLockResult<MutexGuard<'_, T>> {
-        match self.0.try_lock() {
-            Ok(inner) => Ok(self.guard(inner)),
-            Err(TryLockError::WouldBlock) => Err(TryLockError::WouldBlock),
-            Err(TryLockError::Poisoned(inner)) => {
-                Err(PoisonError::new(self.guard(inner.into_inner())).into())
+            if let Some(guard) = self.try_lock() {
+                return guard;
             }
+            task::block(self.wait(), None);
         }
     }
 
-    /// Accesses the contents without locking.
-    ///
-    /// # Errors
-    /// If a thread panicked while it held the mutex.
-    pub fn get_mut(&mut self) -> LockResult<&mut T> {
+    pub fn try_lock(&self) -> Option<MutexGuard<'_, T>> {
+        self.0.try_lock().map(|inner| self.guard(inner))
+    }
+
+    pub fn get_mut(&mut self) -> &mut T {
         self.0.get_mut()
     }
 
-    /// Returns the contents.
-    ///
-    /// # Errors
-    /// If a thread panicked while it held the mutex.
-    pub fn into_inner(self) -> LockResult<T> {
+    pub fn into_inner(self) -> T {
         self.0.into_inner()
     }
 
-    fn guard<'a>(&'a self, inner: std::sync::MutexGuard<'a, T>) -> MutexGuard<'a, T> {
+    fn guard<'a>(&'a self, inner: parking_lot::MutexGuard<'a, T>) -> MutexGuard<'a, T> {
         MutexGuard { inner, unlock: Unlock(self) }
     }
 

@@ -31,7 +31,7 @@ struct Shared {
 
 impl Shared {
     fn queue(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock().expect("no job runs under this lock")
+        self.queue.lock()
     }
 
     fn work(&self) {
@@ -44,11 +44,7 @@ impl Shared {
             } else {
                 queue.idle += 1;
                 let is_idle = |queue: &mut Queue| queue.jobs.is_empty() && !queue.is_closed;
-                queue = self
-                    .changed
-                    .wait_timeout_while(queue, IDLE_MAX, is_idle)
-                    .expect("no job runs under this lock")
-                    .0;
+                queue = self.changed.wait_timeout_while(queue, IDLE_MAX, is_idle).0;
                 queue.idle -= 1;
                 if queue.jobs.is_empty() {
                     queue.started -= 1;

@@ -35,7 +35,7 @@ fn race() -> Vec<u32> {
         threads::spawn(move || {
             assert_eq!(OWN.replace(number), 0);
             for round in 1..=5 {
-                let mut order = shared.0.lock().unwrap();
+                let mut order = shared.0.lock();
                 threads::sleep(Duration::from_micros(1));
                 SEEN.with_borrow_mut(|seen| seen.push(number));
                 assert_eq!(SEEN.with_borrow(Vec::len), round);
@@ -44,8 +44,8 @@ fn race() -> Vec<u32> {
             }
         });
     }
-    let order = shared.1.wait_while(shared.0.lock().unwrap(), |order| order.len() < 15).unwrap();
-    let (order, result) = shared.1.wait_timeout_while(order, Duration::from_millis(1), |_| true).unwrap();
+    let order = shared.1.wait_while(shared.0.lock(), |order| order.len() < 15);
+    let (order, result) = shared.1.wait_timeout_while(order, Duration::from_millis(1), |_| true);
     assert!(result.timed_out());
     assert!((1..=3).all(|number| order.iter().filter(|other| **other == number).count() == 5));
     order.clone()
@@ -102,7 +102,7 @@ fn a_kill_frees_a_task_whose_destructor_needs_the_mutex_of_another() {
         let _locks = first;
         simulation::spawn("holder", move || {
             let (_guard, other) = (second.lock(), Mutex::new(()));
-            drop(Condvar::new().wait_while(other.lock().unwrap(), |()| true));
+            drop(Condvar::new().wait_while(other.lock(), |()| true));
         });
         threads::sleep(Duration::MAX);
     });

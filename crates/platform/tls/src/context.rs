@@ -3,10 +3,11 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use observe::{Subject, condition};
+use parking_lot::Mutex;
 use rustls::client::Resumption;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, ServerName};
@@ -42,7 +43,7 @@ impl Loader {
     /// If a file is missing or unusable, or a setting is unsupported.
     pub fn load(&self, settings: &Settings) -> Result<Arc<Context>, Error> {
         let files: Files = Files::read(settings)?;
-        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.0.lock();
         if let Some((_, _, context)) = last.as_ref().filter(|last| (&last.0, &last.1) == (settings, &files)) {
             return Ok(Arc::clone(context));
         }

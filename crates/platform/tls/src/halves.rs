@@ -3,7 +3,9 @@
 use std::borrow::Cow;
 use std::io::{self, Cursor, IoSlice, Read};
 use std::net::TcpStream;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::session::Session;
 use crate::stream::{CHUNK_BYTES, Stream};
@@ -22,7 +24,7 @@ pub struct Reader {
 }
 
 fn lock(session: &Mutex<Session>) -> MutexGuard<'_, Session> {
-    session.lock().unwrap_or_else(PoisonError::into_inner)
+    session.lock()
 }
 
 impl Stream {

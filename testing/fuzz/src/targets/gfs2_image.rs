@@ -5,7 +5,7 @@
 
 use std::collections::HashMap;
 use std::io;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use block::Device;
 use gfs2_format::resource_group::RgrpHeader;
@@ -16,6 +16,7 @@ use gfs2_fs::{
 };
 use gfs2_tools::make::{Image, NewFileSystem};
 use gfs2_tools::show;
+use parking_lot::Mutex;
 use zerocopy::{FromBytes, IntoBytes};
 
 const BLOCK_BYTES: usize = 1024;
@@ -71,7 +72,7 @@ impl Device for Disk {
     }
 
     fn read_at(&self, into: &mut [u8], offset: u64) -> io::Result<()> {
-        let changed = self.changed.lock().unwrap_or_else(PoisonError::into_inner);
+        let changed = self.changed.lock();
         let mut done = 0;
         self.parts(offset, into.len(), |block, part| {
             let from = match changed.get(&block) {
@@ -84,7 +85,7 @@ impl Device for Disk {
     }
 
     fn write_at(&self, from: &[u8], offset: u64) -> io::Result<()> {
-        let mut changed = self.changed.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut changed = self.changed.lock();
         let mut done = 0;
         self.parts(offset, from.len(), |block, part| {
             let bytes = changed.entry(block).or_insert_with(|| {

@@ -8,10 +8,10 @@ mod tap;
 mod totals;
 
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
 use anyhow::{Context, bail};
+use parking_lot::Mutex;
 
 use crate::scenario::{Need, Selection};
 use crate::uml::Segment;
@@ -58,7 +58,7 @@ pub fn run(selection: &Selection) -> anyhow::Result<bool> {
     let directory: PathBuf = std::env::temp_dir().join("lockstep-gluster-tests");
     let runner: Runner = Runner::new(source, &directory)?;
     let queue = Mutex::new(scripts.iter());
-    let next = || queue.lock().unwrap_or_else(PoisonError::into_inner).next();
+    let next = || queue.lock().next();
     let totals: Mutex<Totals> = Mutex::default();
     let processors: usize = std::thread::available_parallelism()?.get();
     std::thread::scope(|scope| {
@@ -66,12 +66,12 @@ pub fn run(selection: &Selection) -> anyhow::Result<bool> {
             scope.spawn(|| {
                 while let Some(script) = next() {
                     let verdict: Verdict = judge_and_print(&runner, script, selection);
-                    totals.lock().unwrap_or_else(PoisonError::into_inner).add(&script.name, verdict);
+                    totals.lock().add(&script.name, verdict);
                 }
             });
         }
     });
-    let totals: Totals = totals.into_inner().unwrap_or_else(PoisonError::into_inner);
+    let totals: Totals = totals.into_inner();
     if selection.quick {
         println!(
             "\nThe scripts that passed on Lockstep were not run on GlusterFS, and count as passing there."

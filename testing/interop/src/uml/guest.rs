@@ -6,9 +6,10 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
 use std::process::{Command, Stdio};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use anyhow::Context;
+use parking_lot::Mutex;
 use rustix::process::WaitOptions;
 
 use crate::subprocess::{output, words};
@@ -152,7 +153,7 @@ fn serve() -> anyhow::Result<()> {
 }
 
 fn answer(line: &Mutex<File>, text: &str) -> anyhow::Result<()> {
-    let mut line = line.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut line = line.lock();
     line.write_all(format!("{text}\n").as_bytes()).context("writing to the serial line")
 }
 

@@ -5,11 +5,12 @@ use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
+use parking_lot::{Condvar, Mutex};
 
 use super::{GUEST_VARIABLE, KERNEL, Segment};
 use crate::qemu;
@@ -53,7 +54,7 @@ struct ReplyQueue {
 
 impl ReplyQueue {
     fn change(&self, change: impl FnOnce(&mut Replies)) {
-        change(&mut self.replies.lock().unwrap_or_else(PoisonError::into_inner));
+        change(&mut self.replies.lock());
         self.changed.notify_all();
     }
 
@@ -160,7 +161,7 @@ impl Machine {
 
     fn await_answer(&self, id: &str, limit: Duration) -> anyhow::Result<i32> {
         let started = Instant::now();
-        let mut replies = self.answers.replies.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut replies = self.answers.replies.lock();
         loop {
             if let Some(status) = replies.statuses.remove(id) {
                 return Ok(status);
@@ -171,8 +172,7 @@ impl Machine {
             if replies.off {
                 bail!("the node has powered off");
             }
-            replies =
-                self.answers.changed.wait_timeout(replies, left).unwrap_or_else(PoisonError::into_inner).0;
+            self.answers.changed.wait_for(&mut replies, left);
         }
     }
 

@@ -10,9 +10,10 @@ mod image;
 #[cfg(test)]
 mod tests;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use gluster_brick::disk::Fd;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::rng::Rng;
 use descriptor::Open;
@@ -88,7 +89,7 @@ impl Recording {
 
 impl Disk {
     fn lock(&self) -> MutexGuard<'_, Recording> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Opens the root directory of the simulated disk. Descriptors that were opened before a simulated crash

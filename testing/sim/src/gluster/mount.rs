@@ -6,7 +6,7 @@ use std::future::poll_fn;
 use std::ops::Range;
 use std::pin::pin;
 use std::rc::Rc;
-use std::sync::{Arc, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use gluster_client::{
@@ -15,6 +15,7 @@ use gluster_client::{
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 use gluster_format::volfile;
+use parking_lot::MutexGuard;
 
 use super::blocks::{BLOCKS, writer};
 use super::gate::Gate;

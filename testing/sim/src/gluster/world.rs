@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_channel::oneshot;
@@ -19,6 +19,7 @@ use gluster_format::lease::REVISION;
 use gluster_format::program::Fop;
 use gluster_format::rpc::Caller;
 use gluster_format::xdr::Reader;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::disk::{Disk, Space};
 use super::faults::FaultTrigger;
@@ -243,7 +244,7 @@ impl SharedWorld {
     }
 
     pub fn lock(&self) -> MutexGuard<'_, World> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

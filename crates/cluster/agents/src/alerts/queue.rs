@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::process::Command;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cluster_model::Attributes;
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use crate::outcome;
 use crate::subprocess::run_unrecorded;
@@ -51,7 +52,7 @@ impl Queue {
 
 impl Queues {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Key, Queue>> {
-        self.0.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.0.lock()
     }
 
     pub fn submit(&self, key: Key, delivery: Delivery) {
@@ -95,7 +96,7 @@ impl Queues {
     fn next(&self, key: &Key) -> Option<Delivery> {
         let mut queues = self.lock();
         while let Some(pause) = queues.get(key)?.pause() {
-            queues = self.0.1.wait_timeout(queues, pause).unwrap_or_else(PoisonError::into_inner).0;
+            self.0.1.wait_for(&mut queues, pause);
         }
         let queue = queues.get_mut(key)?;
         let next = queue.waiting.pop_front();
@@ -111,7 +112,7 @@ impl Queues {
     }
 
     pub fn drain(&self, timeout: Duration) {
-        drop(self.0.1.wait_timeout_while(self.lock(), timeout, |queues| !queues.is_empty()));
+        self.0.1.wait_while_for(&mut self.lock(), |queues| !queues.is_empty(), timeout);
     }
 }
 

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::PoisonError;
 use std::time::Duration;
 
 use threads::Instant;
@@ -30,7 +29,7 @@ impl Channels {
                     peers.iter().filter_map(|peer| peer.iter().find_map(attempt)).collect();
                 passed = (found.values().filter(|uses_tls| **uses_tls).count() == peers.len())
                     .then(|| (peers, Instant::now()));
-                *self.surveyed.lock().unwrap_or_else(PoisonError::into_inner) = found;
+                *self.surveyed.lock() = found;
             }
             threads::sleep(INTERVAL);
         }

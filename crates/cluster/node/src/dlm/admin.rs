@@ -2,7 +2,7 @@
 
 use std::io;
 use std::net::IpAddr;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_api::dlm::ClientRequest;
@@ -156,8 +156,7 @@ impl DlmService {
             if used.is_empty() && (state.manager.is_idle() || waited >= LEAVE_TIMEOUT) {
                 break;
             }
-            let waited = self.changed.wait_timeout(state, RETRY_INTERVAL);
-            state = waited.unwrap_or_else(PoisonError::into_inner).0;
+            state = self.changed.wait_timeout(state, RETRY_INTERVAL).0;
         }
         let corosync_thread: Option<JoinHandle<()>> = state.end_run();
         drop(state);

@@ -1,7 +1,7 @@
 //! Ordered writes to a socket that never block the caller.
 
 use std::io::{ErrorKind, Write};
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use threads::{Condvar, Mutex, MutexGuard};
 use tls::Encryptor;
@@ -92,7 +92,7 @@ impl SendQueue {
 
 impl Shared {
     fn backlog(&self) -> MutexGuard<'_, Backlog> {
-        self.backlog.lock().unwrap_or_else(PoisonError::into_inner)
+        self.backlog.lock()
     }
 
     fn write_backlog(&self) {

@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use cluster_engine::dlm::{ClientId, Manager};
@@ -75,8 +75,7 @@ impl DlmService {
             let mut state = self.state();
             state.parked += 1;
             self.changed.notify_all();
-            let waited = self.changed.wait_while(state, |_| self.is_parking.load(Relaxed));
-            waited.unwrap_or_else(PoisonError::into_inner).parked -= 1;
+            self.changed.wait_while(state, |_| self.is_parking.load(Relaxed)).parked -= 1;
         }
     }
 

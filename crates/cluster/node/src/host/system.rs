@@ -4,10 +4,11 @@ mod network;
 mod programs;
 mod storage;
 
-use std::sync::{Mutex, OnceLock};
+use std::sync::OnceLock;
 
 use cluster_agents::Orphans;
 use control::Client;
+use parking_lot::Mutex;
 
 pub use network::SystemSocket;
 

@@ -11,7 +11,7 @@ mod succession;
 mod system_shutdown;
 mod unmounting;
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_controller::{Executor, LockTable};
@@ -120,11 +120,11 @@ impl ResourceService {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     fn wait<'a>(&self, state: MutexGuard<'a, State>, timeout: Duration) -> MutexGuard<'a, State> {
-        self.changed.wait_timeout(state, timeout).unwrap_or_else(PoisonError::into_inner).0
+        self.changed.wait_timeout(state, timeout).0
     }
 
     /// Runs recurring monitors, delayed attributes and date rules on time, until the shutdown flag is set.

@@ -3,13 +3,13 @@
 use drbd_api::admin::{Command, ConnectParams, NetOptions};
 use drbd_engine::event::AdminCommand;
 
-use super::{Registry, code, execute, lock, refused};
+use super::{Registry, code, execute, refused};
 use crate::resource_thread::Outcome;
 
 impl Registry {
     pub(super) fn net_options(&self, resource: &str, options: NetOptions) -> Outcome {
         let entry = self.find_resource(resource)?;
-        let mut config = lock(&entry.config);
+        let mut config = entry.config.lock();
         let outcome = execute(&entry.thread, AdminCommand::NetOptions(options.clone()), None)?;
         if let Some(Command::Connect { options: recorded, .. }) = &mut config.record.connect {
             *recorded = options;
@@ -30,7 +30,7 @@ impl Registry {
                 return Err(refused(code, ""));
             }
         }
-        let mut config = lock(&entry.config);
+        let mut config = entry.config.lock();
         let connect = AdminCommand::Connect { local, peer, options: options.clone(), connect_params };
         let outcome = execute(&entry.thread, connect, None)?;
         let reconnect = Command::Connect {
@@ -47,7 +47,7 @@ impl Registry {
 
     pub(super) fn disconnect(&self, resource: &str, force: bool) -> Outcome {
         let entry = self.find_resource(resource)?;
-        let mut config = lock(&entry.config);
+        let mut config = entry.config.lock();
         let outcome = execute(&entry.thread, AdminCommand::Disconnect { force }, None)?;
         config.record.connect = None;
         self.handover.store_resource(&config.record);

@@ -1,11 +1,12 @@
 //! The `new-resource` and `new-minor` commands.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use drbd_api::admin::{Refusal, ResourceOptions};
 use drbd_engine::event::AdminCommand;
+use parking_lot::Mutex;
 
-use super::{Registry, ResourceConfig, ResourceEntry, code, execute, lock, refused};
+use super::{Registry, ResourceConfig, ResourceEntry, code, execute, refused};
 use crate::handover::ResourceRecord;
 use crate::resource_thread::{self, Outcome, ResourceThread, ThreadHandle};
 
@@ -15,7 +16,7 @@ impl Registry {
         if name.is_empty() || name.contains('/') || [".", ".."].contains(&name) {
             return Err(refused(code::INVALID_REQUEST, "invalid resource name"));
         }
-        let mut resources = lock(&self.resources);
+        let mut resources = self.resources.lock();
         if resources.contains_key(name) {
             return Ok(Vec::new());
         }
@@ -49,7 +50,7 @@ impl Registry {
         alias: Option<String>,
     ) -> Outcome {
         let entry = self.find_resource(resource)?;
-        let existing = lock(&self.minors).get(&minor).cloned();
+        let existing = self.minors.lock().get(&minor).cloned();
         match existing {
             Some((owner, owned)) if owner == resource && owned == volume => return Ok(Vec::new()),
             Some((owner, _)) => {
@@ -59,7 +60,7 @@ impl Registry {
             }
             None => {}
         }
-        let mut config = lock(&entry.config);
+        let mut config = entry.config.lock();
         self.add_volume(&entry, resource, minor, volume)?;
         config.record.minors.insert(minor, (volume, None));
         if is_implicit {
@@ -83,7 +84,7 @@ impl Registry {
         {
             return Err(refused(code::MINOR_OR_VOLUME_EXISTS, ""));
         }
-        lock(&self.minors).insert(minor, (resource.to_owned(), volume));
+        self.minors.lock().insert(minor, (resource.to_owned(), volume));
         self.resync_groups.register(minor, &entry.thread, volume);
         Ok(())
     }

@@ -4,7 +4,7 @@ use drbd_api::admin::{Command, DiskOptions, ResizeParams};
 use drbd_engine::event::AdminCommand;
 use drbd_format::names::{DiskState, Role};
 
-use super::{Registry, code, execute, lock, refused};
+use super::{Registry, code, execute, refused};
 use crate::backing;
 use crate::resource_thread::{self, Outcome, ThreadHandle};
 use crate::restart;
@@ -12,7 +12,7 @@ use crate::restart;
 impl Registry {
     pub(super) fn disk_options(&self, minor: u32, options: DiskOptions) -> Outcome {
         let (entry, volume) = self.find_minor(minor)?;
-        let mut config = lock(&entry.config);
+        let mut config = entry.config.lock();
         let change = AdminCommand::DiskOptions { volume, options: options.clone() };
         let Some((_, Some(Command::Attach { options: recorded, .. }))) = config.record.minors.get_mut(&minor)
         else {
@@ -28,7 +28,7 @@ impl Registry {
 
     pub(super) fn resize(&self, minor: u32, params: ResizeParams) -> Outcome {
         let (entry, volume) = self.find_minor(minor)?;
-        let mut config = lock(&entry.config);
+        let mut config = entry.config.lock();
         let outcome = execute(&entry.thread, AdminCommand::Resize { volume, resize_params: params }, None)?;
         if let Some((_, Some(Command::Attach { options, .. }))) = config.record.minors.get_mut(&minor) {
             options.size_sectors = params.size_sectors;
@@ -39,7 +39,7 @@ impl Registry {
 
     pub(super) fn attach(&self, minor: u32, command: Command) -> Outcome {
         let (entry, volume) = self.find_minor(minor)?;
-        let mut config = lock(&entry.config);
+        let mut config = entry.config.lock();
         let Command::Attach { disk, meta_disk, meta_index, options, .. } = &command else {
             return Ok(Vec::new());
         };
@@ -81,7 +81,7 @@ impl Registry {
             // disk.
             execute(&entry.thread, AdminCommand::ForceDetach { volume }, None)?;
         }
-        let mut config = lock(&entry.config);
+        let mut config = entry.config.lock();
         let outcome = execute(&entry.thread, AdminCommand::Detach { volume }, None)?;
         config.record.minors.insert(minor, (volume, None));
         self.handover.store_resource(&config.record);

@@ -6,13 +6,13 @@ use drbd_api::admin::{Command, Configuration};
 use drbd_api::status::ResourceStatus;
 use drbd_format::names::DiskState;
 
-use super::{Registry, ResourceEntry, lock};
+use super::{Registry, ResourceEntry};
 use crate::resource_thread;
 
 impl Registry {
     /// Describes every volume for `lockstep status`.
     pub fn report(&self) -> Vec<observe::Subject> {
-        let entries: Vec<ResourceEntry> = lock(&self.resources).values().cloned().collect();
+        let entries: Vec<ResourceEntry> = self.resources.lock().values().cloned().collect();
         let subjects = |entry: &ResourceEntry| {
             let mut subjects =
                 entry.thread.request(resource_thread::ThreadCommand::Report).unwrap_or_default();
@@ -28,7 +28,7 @@ impl Registry {
 
     /// The status of every resource, sorted by name.
     pub fn status(&self) -> Vec<ResourceStatus> {
-        let entries: Vec<ResourceEntry> = lock(&self.resources).values().cloned().collect();
+        let entries: Vec<ResourceEntry> = self.resources.lock().values().cloned().collect();
         entries
             .into_iter()
             .filter_map(|entry| {
@@ -41,7 +41,7 @@ impl Registry {
                     .iter_mut()
                     .for_each(|device| device.is_recovering = recovering.contains(&device.minor));
                 // If a running command holds the configuration lock, leave out the backing device paths.
-                if let Ok(config) = entry.config.try_lock() {
+                if let Some(config) = entry.config.try_lock() {
                     for device in &mut status.devices {
                         device.was_degraded = config.degraded.contains(&device.minor);
                         if let Some((_, Some(Command::Attach { disk, .. }))) =
@@ -59,10 +59,10 @@ impl Registry {
     /// The configuration of one resource or all, sorted by name. Omits disks that have failed and connections
     /// that were dropped after a failed handshake.
     pub(super) fn configurations(&self, resource: Option<&str>) -> Vec<Configuration> {
-        let entries = lock(&self.resources).clone();
+        let entries = self.resources.lock().clone();
         let named = entries.into_iter().filter(|(name, _)| resource.is_none_or(|wanted| wanted == name));
         let present = |entry: ResourceEntry| {
-            let mut configuration = lock(&entry.config).record.configuration();
+            let mut configuration = entry.config.lock().record.configuration();
             let Some(status) = entry.thread.request(resource_thread::ThreadCommand::Status) else {
                 return configuration;
             };

@@ -2,11 +2,9 @@
 //! again.
 
 use std::collections::BTreeSet;
-use std::sync::{Condvar, Mutex};
 
 use observe::{Subject, condition};
-
-use super::lock;
+use parking_lot::{Condvar, Mutex};
 
 #[derive(Debug, Default)]
 struct State {
@@ -27,12 +25,12 @@ impl Recovery {
     /// Marks `minors` as waiting to be promoted again after a worker restart. I/O on each waits until it has
     /// [`recovered`](Self::recovered) or [`failed`](Self::failed).
     pub fn begin(&self, minors: BTreeSet<u32>) {
-        lock(&self.state).waiting = minors;
+        self.state.lock().waiting = minors;
     }
 
     /// Records that the minor is Primary again, or that its failing device has been closed.
     pub fn recovered(&self, minor: u32) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         state.waiting.remove(&minor);
         state.failed.remove(&minor);
         self.changed.notify_all();
@@ -41,7 +39,7 @@ impl Recovery {
     /// Records that the minor could not be promoted again after a restart of the daemon's worker process. It
     /// stays Secondary, and its device fails all I/O until it is closed.
     pub fn failed(&self, minor: u32) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         state.waiting.remove(&minor);
         state.failed.insert(minor);
         self.changed.notify_all();
@@ -50,37 +48,37 @@ impl Recovery {
     /// The minors that were Primary before the worker restarted, and whose I/O waits until they are promoted
     /// again.
     pub fn waiting(&self) -> BTreeSet<u32> {
-        lock(&self.state).waiting.clone()
+        self.state.lock().waiting.clone()
     }
 
     /// Whether the minor's device fails all I/O, because it could not be promoted again after a restart of
     /// the daemon's worker process.
     pub fn has_failed(&self, minor: u32) -> bool {
-        lock(&self.state).failed.contains(&minor)
+        self.state.lock().failed.contains(&minor)
     }
 
     /// Tells the new worker to stop trying to promote the minors that were Primary before the restart. Those
     /// that are not yet Primary again then fail all I/O.
     pub fn give_up(&self) {
-        lock(&self.state).is_given_up = true;
+        self.state.lock().is_given_up = true;
     }
 
     /// Whether the worker was told to stop trying to promote the minors that were Primary before its restart.
     pub fn is_given_up(&self) -> bool {
-        lock(&self.state).is_given_up
+        self.state.lock().is_given_up
     }
 
     /// Blocks until every minor that was Primary before the daemon's worker process restarted has been
     /// promoted again or has failed.
     pub fn wait_until_done(&self) {
-        drop(self.changed.wait_while(lock(&self.state), |state| !state.waiting.is_empty()));
+        self.changed.wait_while(&mut self.state.lock(), |state| !state.waiting.is_empty());
     }
 
     /// Adds a condition to a volume's status report if the volume waits to be promoted again after a restart
     /// of the daemon's worker process, or if that promotion failed. The DRBD state machine does not know
     /// about either.
     pub fn describe(&self, subject: &mut Subject) {
-        let state = lock(&self.state);
+        let state = self.state.lock();
         let is_among = |minors: &BTreeSet<u32>| {
             minors.iter().any(|minor| subject.properties["device"] == format!("/dev/drbd{minor}"))
         };

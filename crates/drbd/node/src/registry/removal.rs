@@ -4,20 +4,20 @@ use drbd_api::admin::StateChange;
 use drbd_engine::event::AdminCommand;
 use drbd_format::names::ConnectionState;
 
-use super::{Registry, ResourceEntry, code, execute, lock, refused};
+use super::{Registry, ResourceEntry, code, execute, refused};
 use crate::resource_thread::{self, Outcome, ThreadHandle};
 
 impl Registry {
     pub(super) fn down(&self, resource: &str) -> Outcome {
         let entry: ResourceEntry = self.find_resource(resource)?;
-        let minors: Vec<u32> = lock(&entry.config).record.minors.keys().copied().collect();
+        let minors: Vec<u32> = entry.config.lock().record.minors.keys().copied().collect();
         self.keeping_standby(&minors, || self.take_down(resource, &entry))
     }
 
     fn take_down(&self, resource: &str, entry: &ResourceEntry) -> Outcome {
         entry.recovery.wait_until_done();
         {
-            let mut config = lock(&entry.config);
+            let mut config = entry.config.lock();
             let minors: Vec<u32> = config.record.minors.keys().copied().collect();
             for &minor in &minors {
                 self.demote(entry, &mut config, minor)?;
@@ -46,7 +46,7 @@ impl Registry {
     pub(super) fn del_minor(&self, minor: u32) -> Outcome {
         let (entry, volume) = self.find_minor(minor)?;
         entry.recovery.wait_until_done();
-        let mut config = lock(&entry.config);
+        let mut config = entry.config.lock();
         if entry.recovery.has_failed(minor) {
             self.close_frontends(&entry, &mut config, minor, volume)?;
         }
@@ -56,7 +56,7 @@ impl Registry {
             return Err(refused(code::MINOR_CONFIGURED, ""));
         }
         self.remove_standby(&entry.thread, &mut config, minor);
-        lock(&self.minors).remove(&minor);
+        self.minors.lock().remove(&minor);
         self.resync_groups.unregister(minor);
         config.record.names(minor).remove();
         config.record.remove_minor(minor);
@@ -72,7 +72,7 @@ impl Registry {
         if status.is_some_and(|status| status.connection > ConnectionState::StandAlone) {
             return Err(refused(code::NET_CONFIGURED, ""));
         }
-        if !lock(&entry.config).record.minors.is_empty() {
+        if !entry.config.lock().record.minors.is_empty() {
             return Err(refused(code::RESOURCE_IN_USE, ""));
         }
         self.unregister(resource);
@@ -92,8 +92,8 @@ impl Registry {
         self.handover.remove(&format!("resource/{resource}"));
         self.handover.store_lease_required(resource, false);
         let removed =
-            lock(&self.minors).extract_if(.., |_, (owner, _)| owner == resource).collect::<Vec<_>>();
+            self.minors.lock().extract_if(.., |_, (owner, _)| owner == resource).collect::<Vec<_>>();
         removed.into_iter().for_each(|(minor, _)| self.resync_groups.unregister(minor));
-        lock(&self.resources).remove(resource);
+        self.resources.lock().remove(resource);
     }
 }

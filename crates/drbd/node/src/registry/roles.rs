@@ -7,7 +7,7 @@ use drbd_api::status::DeviceStatus;
 use drbd_engine::event::AdminCommand;
 use drbd_format::names::DiskState;
 
-use super::{Registry, ResourceConfig, ResourceEntry, code, device_status, execute, lock, refused};
+use super::{Registry, ResourceConfig, ResourceEntry, code, device_status, execute, refused};
 use crate::device_names::DeviceNames;
 use crate::frontends::{CloseError, FrontendContext, Frontends, Geometry};
 use crate::resource_thread::{Outcome, ThreadHandle};
@@ -25,7 +25,7 @@ impl Registry {
     pub(super) fn primary(&self, minor: u32, force: bool) -> Outcome {
         let (entry, volume) = self.find_minor(minor)?;
         entry.recovery.wait_until_done();
-        let mut config = lock(&entry.config);
+        let mut config = entry.config.lock();
         if entry.recovery.has_failed(minor) {
             self.close_frontends(&entry, &mut config, minor, volume)?;
         }
@@ -44,7 +44,7 @@ impl Registry {
     pub(super) fn secondary(&self, minor: u32) -> Outcome {
         let (entry, _) = self.find_minor(minor)?;
         entry.recovery.wait_until_done();
-        let mut config = lock(&entry.config);
+        let mut config = entry.config.lock();
         self.demote(&entry, &mut config, minor)
     }
 
@@ -55,7 +55,7 @@ impl Registry {
         entry.recovery.give_up();
         entry.recovery.wait_until_done();
         let outcome = execute(&entry.thread, AdminCommand::FailSuspendedIo, None)?;
-        lock(&entry.config).frontends.values_mut().for_each(Frontends::give_up);
+        entry.config.lock().frontends.values_mut().for_each(Frontends::give_up);
         Ok(outcome)
     }
 

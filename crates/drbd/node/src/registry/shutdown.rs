@@ -2,7 +2,7 @@
 
 use drbd_api::admin::Refusal;
 
-use super::{Registry, code, lock, refused};
+use super::{Registry, code, refused};
 use crate::resource_thread::Outcome;
 
 /// The resources that could not be taken down, each with its refusal.
@@ -33,7 +33,7 @@ impl Registry {
     /// # Errors
     /// If any resource stays up.
     pub fn down_all(&self) -> Result<(), StillUp> {
-        let names: Vec<String> = lock(&self.resources).keys().cloned().collect();
+        let names: Vec<String> = self.resources.lock().keys().cloned().collect();
         let still_up: Vec<(String, Refusal)> = names
             .into_iter()
             .filter_map(|name| self.down(&name).err().map(|refusal| (name, refusal)))

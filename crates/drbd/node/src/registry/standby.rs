@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use drbd_api::status::DeviceStatus;
 
-use super::{Registry, ResourceConfig, ResourceEntry, device_status, lock};
+use super::{Registry, ResourceConfig, ResourceEntry, device_status};
 use crate::frontends::{FrontendContext, StandbyDevice};
 use crate::resource_thread::{Outcome, ThreadHandle};
 
@@ -20,7 +20,7 @@ impl Registry {
             return;
         }
         let Ok((entry, volume)) = self.find_minor(minor) else { return };
-        let mut config = lock(&entry.config);
+        let mut config = entry.config.lock();
         // During a takeover, a waiting minor's device is neither among the frontends nor gone.
         let has_device: bool = config.frontends.contains_key(&minor)
             || config.standby.contains_key(&minor)
@@ -46,7 +46,7 @@ impl Registry {
     /// Takes over a resource's standby devices from the previous worker. It holds the lock throughout, so that no
     /// command finds a minor without its device.
     pub(super) fn resume_standby(&self, entry: &ResourceEntry, devices: &BTreeMap<u32, ublk::Device>) {
-        let (mut config, began) = (lock(&entry.config), Instant::now());
+        let (mut config, began) = (entry.config.lock(), Instant::now());
         for (&minor, &device) in devices {
             let Some(&(volume, _)) = config.record.minors.get(&minor) else { continue };
             let context: FrontendContext<'_> = self.frontend_context(&entry.thread, minor, volume);

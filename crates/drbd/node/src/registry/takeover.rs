@@ -14,7 +14,7 @@ use drbd_api::admin::Refusal;
 use drbd_api::status::DeviceStatus;
 use drbd_engine::event::AdminCommand;
 
-use super::{Registry, ResourceConfig, ResourceEntry, device_status, execute, lock};
+use super::{Registry, ResourceConfig, ResourceEntry, device_status, execute};
 use crate::backing;
 use crate::frontends::{self, FrontendContext, Frontends};
 use crate::handover::{InheritedFrontends, InheritedState, ResourceRecord};
@@ -93,7 +93,7 @@ impl Registry {
         has_device: impl Fn(u32) -> bool,
     ) -> Result<ResourceEntry, Refusal> {
         let entry: ResourceEntry = self.start(record.clone())?;
-        lock(&self.resources).insert(record.name.clone(), entry.clone());
+        self.resources.lock().insert(record.name.clone(), entry.clone());
         for (&minor, &(volume, _)) in &record.minors {
             self.add_volume(&entry, &record.name, minor, volume)?;
             if has_device(minor) {
@@ -171,7 +171,7 @@ impl Takeover {
     }
 
     fn needs_peer(&self, minor: u32) -> bool {
-        self.record.policy().needs_peer(lock(&self.entry.config).degraded.contains(&minor))
+        self.record.policy().needs_peer(self.entry.config.lock().degraded.contains(&minor))
     }
 
     fn has_expired(&self) -> bool {
@@ -205,7 +205,7 @@ impl Takeover {
     /// new block device if the old one is lost.
     fn serve(&mut self, minor: u32, volume: u16) {
         let entry: ResourceEntry = self.entry.clone();
-        let mut config = lock(&entry.config);
+        let mut config = entry.config.lock();
         self.resume(&mut config, minor, volume, ServiceMode::Normal);
         if let Err(error) = self.registry.open_frontends(&entry.thread, &mut config, minor) {
             tracing::error!(
@@ -222,7 +222,7 @@ impl Takeover {
     fn fail(&mut self, minor: u32, volume: u16) {
         tracing::error!(minor, "the new worker did not become Primary; the device fails all I/O");
         let entry: ResourceEntry = self.entry.clone();
-        let mut config = lock(&entry.config);
+        let mut config = entry.config.lock();
         config.record.primaries.remove(&minor);
         self.registry.handover.store_resource(&config.record);
         self.resume(&mut config, minor, volume, ServiceMode::Failing);
@@ -247,7 +247,7 @@ impl Takeover {
 fn undo_late_promotion(entry: &ResourceEntry, minor: u32, volume: u16, response: &Receiver<Outcome>) {
     if matches!(response.recv(), Ok(Ok(_))) {
         entry.recovery.wait_until_done();
-        let config = lock(&entry.config);
+        let config = entry.config.lock();
         if !config.record.primaries.contains(&minor) {
             let _ = execute(&entry.thread, AdminCommand::Secondary { volume }, None);
         }

@@ -1,10 +1,11 @@
 //! Prepares the worker to exit for an upgrade.
 
-use std::sync::MutexGuard;
 use std::sync::mpsc::channel;
 use std::time::{Duration, Instant};
 
-use super::{Registry, ResourceConfig, ResourceEntry, code, lock, refused};
+use parking_lot::MutexGuard;
+
+use super::{Registry, ResourceConfig, ResourceEntry, code, refused};
 use crate::resource_thread::{Outcome, ThreadCommand, ThreadHandle};
 use crate::restart::Policy;
 
@@ -18,7 +19,7 @@ impl Registry {
     /// Refuses if an upgrade would now cost applications more than a pause.
     pub(super) fn check_upgrade(&self) -> Outcome {
         for status in self.status() {
-            let policy: Policy = lock(&self.find_resource(&status.name)?.config).record.policy();
+            let policy: Policy = self.find_resource(&status.name)?.config.lock().record.policy();
             if let Some(obstacle) = policy.obstacle(&status) {
                 return Err(refused(code::RESOURCE_IN_USE, format_args!("{} {obstacle}", status.name)));
             }
@@ -29,10 +30,10 @@ impl Registry {
     /// Stops accepting application I/O, waits for requests in flight, and leaves the peers, so that a new worker can
     /// take over the frontends. The hand-over records keep the roles and connections that it must restore.
     pub(super) fn upgrade(&self) -> Outcome {
-        let entries: Vec<ResourceEntry> = lock(&self.resources).values().cloned().collect();
+        let entries: Vec<ResourceEntry> = self.resources.lock().values().cloned().collect();
         // A command that has begun may need I/O, so it must end before any resource is drained.
         let mut locked: Vec<(&ResourceEntry, MutexGuard<'_, ResourceConfig>)> =
-            entries.iter().map(|entry| (entry, lock(&entry.config))).collect();
+            entries.iter().map(|entry| (entry, entry.config.lock())).collect();
         // A stacked resource writes its metadata to the resource below it.
         locked.sort_by_key(|(_, config)| !config.record.is_stacked());
         for (entry, config) in &locked {

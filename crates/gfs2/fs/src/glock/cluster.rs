@@ -1,6 +1,6 @@
 //! The connections of a shared mount: to the lock manager, and to the kernel's caches.
 
-use std::sync::{Arc, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use threads::{Condvar, MutexGuard};
@@ -84,7 +84,7 @@ impl Cluster {
     /// Blocks until a glock may have changed, or for `timeout`. The timeout is needed because a withdraw wakes
     /// no waiters.
     pub(super) fn wait<'a, T>(&self, core: MutexGuard<'a, T>, timeout: Duration) -> MutexGuard<'a, T> {
-        self.glocks_changed.wait_timeout(core, timeout).unwrap_or_else(PoisonError::into_inner).0
+        self.glocks_changed.wait_timeout(core, timeout).0
     }
 
     /// Blocks while `condition` holds, for at most `timeout`.
@@ -94,9 +94,6 @@ impl Cluster {
         timeout: Duration,
         condition: impl FnMut(&mut T) -> bool,
     ) -> MutexGuard<'a, T> {
-        self.glocks_changed
-            .wait_timeout_while(core, timeout, condition)
-            .unwrap_or_else(PoisonError::into_inner)
-            .0
+        self.glocks_changed.wait_timeout_while(core, timeout, condition).0
     }
 }

@@ -2,7 +2,6 @@
 //! a time in memory. File data is read and written on disk while other operations run.
 
 use std::ops::Range;
-use std::sync::PoisonError;
 
 use threads::{Condvar, Mutex, MutexGuard};
 
@@ -64,7 +63,7 @@ impl InodeIoLocks {
     }
 
     fn queue(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+        self.queue.lock()
     }
 }
 

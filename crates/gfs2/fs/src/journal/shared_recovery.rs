@@ -7,7 +7,7 @@
 //!   node does not release a glock that it was granted during recovery.
 //! - Otherwise each node tries all journals itself, under the mount lock, as nodes of the first release do.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use gfs2_format::log::{LogHeader, UNMOUNT};
 use rustix::io::Errno;
@@ -32,7 +32,7 @@ pub(crate) struct ReplayedJournals(Mutex<Vec<(NodeFiles, LogHeader)>>);
 
 impl ReplayedJournals {
     fn lock(&self) -> MutexGuard<'_, Vec<(NodeFiles, LogHeader)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::OnceLock;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{OnceLock, PoisonError};
 use std::time::Duration;
 
 use block::Device;
@@ -66,7 +66,7 @@ impl JournalWriter {
 
     /// Takes the flush lock. It must be taken before the mutex of the in-core state.
     pub fn lock(&self) -> FlushGuard<'_> {
-        FlushGuard(self.durable.lock().unwrap_or_else(PoisonError::into_inner))
+        FlushGuard(self.durable.lock())
     }
 
     /// Runs `checkpoint`, which must begin with a commit.
@@ -102,15 +102,11 @@ impl JournalWriter {
     /// Blocks until no data write of transaction `generation`, or of an earlier one, is in flight.
     pub fn wait_for_data_writes(&self, generation: u64) {
         let is_in_flight = |writes: &mut BTreeMap<u64, usize>| writes.range(..=generation).next().is_some();
-        drop(
-            self.data_written
-                .wait_while(self.data_writes(), is_in_flight)
-                .unwrap_or_else(PoisonError::into_inner),
-        );
+        drop(self.data_written.wait_while(self.data_writes(), is_in_flight));
     }
 
     fn data_writes(&self) -> MutexGuard<'_, BTreeMap<u64, usize>> {
-        self.data_writes.lock().unwrap_or_else(PoisonError::into_inner)
+        self.data_writes.lock()
     }
 
     /// Writes whole blocks at a journal position, wrapping around the ring.
@@ -166,6 +162,6 @@ impl JournalWriter {
         timeout: Duration,
         is_idle: impl FnMut(&mut T) -> bool,
     ) -> MutexGuard<'a, T> {
-        self.due.wait_timeout_while(core, timeout, is_idle).unwrap_or_else(PoisonError::into_inner).0
+        self.due.wait_timeout_while(core, timeout, is_idle).0
     }
 }

@@ -1,7 +1,7 @@
 //! Holds back writes to the device while this node has no write lease.
 
 use std::io;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use block::Device;
 use threads::MutexGuard;
@@ -91,8 +91,7 @@ impl LockDlm {
         let mut state: MutexGuard<'_, State> = self.state();
         state.writes.is_stopped = true;
         self.lease_renewed.notify_all();
-        let waited = self.lease_renewed.wait_while(state, |state| state.writes.in_progress > 0);
-        drop(waited.unwrap_or_else(PoisonError::into_inner));
+        drop(self.lease_renewed.wait_while(state, |state| state.writes.in_progress > 0));
     }
 
     /// Blocks until this node has a valid write lease, or fails if it was evicted.

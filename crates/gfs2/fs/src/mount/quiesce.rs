@@ -1,7 +1,7 @@
 //! Stops changes and leaves a clean journal: for a freeze, a switch to read-only, and unmount.
 
 use std::cell::Cell;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use gfs2_format::log::{FLUSH_FREEZE, FLUSH_SHUTDOWN};
@@ -115,13 +115,13 @@ impl FileSystem {
         fs.queue_work(move |fs| {
             // The periodic sync repeats one that fails.
             let _ = sync(fs);
-            *for_thread.0.lock().unwrap_or_else(PoisonError::into_inner) = true;
+            *for_thread.0.lock() = true;
             for_thread.1.notify_all();
             Ok(())
         });
-        let guard: MutexGuard<'_, bool> = is_done.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let guard: MutexGuard<'_, bool> = is_done.0.lock();
         let waited = is_done.1.wait_timeout_while(guard, FREEZE_SYNC_TIMEOUT, |is_done| !*is_done);
-        Ok(*waited.unwrap_or_else(PoisonError::into_inner).0)
+        Ok(*waited.0)
     }
 
     /// Switches between read-only and read-write. Switching to read-only leaves a clean journal.

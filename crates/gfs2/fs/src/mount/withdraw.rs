@@ -3,7 +3,6 @@
 //! Kernel nodes replay the journal of a node that fails, but not of one that only leaves the lockspace. Beside them,
 //! a withdrawn mount therefore keeps its glocks until another node has replayed its journal (`signal_our_withdraw`).
 
-use std::sync::PoisonError;
 use std::time::Duration;
 
 use gfs2_format::log::{LogHeader, UNMOUNT};
@@ -26,7 +25,7 @@ pub(crate) struct Departure(Mutex<()>);
 impl FileSystem {
     /// Stops all writes, and leaves the lockspace in such a way that other nodes recover this node's journal.
     pub(crate) fn leave_for_recovery(&self, dlm: &LockDlm) {
-        let _departure: MutexGuard<'_, ()> = self.departure.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let _departure: MutexGuard<'_, ()> = self.departure.0.lock();
         dlm.stop_writes();
         let journal: Option<&Journal> = self.journal_writer.journal().ok().filter(|_| dlm.has_kernel_peers());
         dlm.leave(journal.is_some_and(|journal| self.await_replay(dlm, journal) == Ok(true)));

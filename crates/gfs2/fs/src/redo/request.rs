@@ -3,8 +3,8 @@
 use std::cell::Cell;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use threads::thread_local;
 
 /// Number of request IDs that fit into one 4 KiB page of the redo log.
@@ -24,14 +24,14 @@ thread_local! {
 
 impl ThreadSlot {
     fn new() -> Self {
-        let free = FREE_SLOTS.lock().unwrap_or_else(PoisonError::into_inner).pop();
+        let free = FREE_SLOTS.lock().pop();
         Self(free.unwrap_or_else(|| USED_SLOTS.fetch_add(1, Relaxed) % THREAD_SLOTS))
     }
 }
 
 impl Drop for ThreadSlot {
     fn drop(&mut self) {
-        FREE_SLOTS.lock().unwrap_or_else(PoisonError::into_inner).push(self.0);
+        FREE_SLOTS.lock().push(self.0);
     }
 }
 

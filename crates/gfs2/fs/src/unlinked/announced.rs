@@ -3,7 +3,6 @@
 //! The kernel locks no directory for such a lookup. The inode can therefore be unlinked and forgotten before the kernel
 //! has acted on the reply, and would be deleted although it is about to be used.
 
-use std::sync::PoisonError;
 use std::time::Duration;
 
 use rustc_hash::FxHashMap;
@@ -26,7 +25,7 @@ struct State {
 
 impl AnnouncedLookups {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub(super) fn add(&self, ino: u64) {

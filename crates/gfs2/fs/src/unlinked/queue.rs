@@ -1,7 +1,6 @@
 //! The tasks of the delete worker, and waiting for their completion.
 
 use std::collections::BTreeMap;
-use std::sync::PoisonError;
 use std::time::Duration;
 
 use rustc_hash::{FxHashMap, FxHashSet};
@@ -73,7 +72,7 @@ impl State {
 
 impl DeleteQueue {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     pub(super) fn add_referenced(&self, ino: u64) {
@@ -158,10 +157,8 @@ impl DeleteQueue {
             state.is_idle = batch.is_none();
             let next: Option<Instant> = state.next_due().into_iter().chain(state.next_scan).min();
             state = match batch.take().or(next.map(|due| due.duration_since(now))) {
-                Some(time) => {
-                    self.has_work.wait_timeout(state, time).unwrap_or_else(PoisonError::into_inner).0
-                }
-                None => self.has_work.wait(state).unwrap_or_else(PoisonError::into_inner),
+                Some(time) => self.has_work.wait_timeout(state, time).0,
+                None => self.has_work.wait(state),
             };
             state.is_idle = false;
         }
@@ -199,11 +196,7 @@ impl DeleteQueue {
         if must_wait(&mut state) {
             self.has_work.notify_one();
             state.waiters += 1;
-            state = self
-                .progressed
-                .wait_timeout_while(state, timeout, must_wait)
-                .unwrap_or_else(PoisonError::into_inner)
-                .0;
+            state = self.progressed.wait_timeout_while(state, timeout, must_wait).0;
             state.waiters -= 1;
         }
         !must_wait(&mut state)

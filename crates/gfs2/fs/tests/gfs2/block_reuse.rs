@@ -1,10 +1,11 @@
 //! A power failure must not damage a file whose blocks have recently belonged to another.
 
 use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use block::Device;
 use gfs2_fs::{FileSystem, FileType, NewInode, Options};
+use parking_lot::Mutex;
 
 use crate::disk::Disk;
 
@@ -27,7 +28,7 @@ impl Device for HookedDisk {
     }
 
     fn flush(&self) -> io::Result<()> {
-        self.1.lock().unwrap().take().into_iter().for_each(|hook| hook());
+        self.1.lock().take().into_iter().for_each(|hook| hook());
         self.0.flush()
     }
 
@@ -80,7 +81,7 @@ fn a_block_that_a_commit_in_progress_allocates_is_not_reused() {
     let fs = Arc::new(mount(HookedDisk(disk.clone(), hook.clone())));
     create(&fs, b"first", &[1; 10_000]);
     let concurrent = fs.clone();
-    *hook.lock().unwrap() = Some(Box::new(move || {
+    *hook.lock() = Some(Box::new(move || {
         remove(&concurrent, b"first");
         create(&concurrent, b"second", &[2; 10_000]);
     }));
@@ -99,7 +100,7 @@ fn an_allocation_waits_for_the_commit_that_frees_its_blocks() {
     fs.sync().unwrap();
     remove(&fs, b"old");
     let (begun, has_begun) = std::sync::mpsc::channel();
-    *hook.lock().unwrap() = Some(Box::new(move || {
+    *hook.lock() = Some(Box::new(move || {
         begun.send(()).unwrap();
         std::thread::sleep(std::time::Duration::from_millis(200));
     }));

@@ -4,9 +4,10 @@ use std::collections::HashMap;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 
 use block::Device;
+use parking_lot::{Mutex, MutexGuard};
 
 const PAGE: usize = 4096;
 
@@ -54,7 +55,7 @@ impl Disk {
     }
 
     fn changes(&self) -> MutexGuard<'_, Changes> {
-        self.changes.lock().unwrap()
+        self.changes.lock()
     }
 
     /// Returns the requests recorded since the previous call.

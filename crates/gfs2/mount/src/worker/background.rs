@@ -2,10 +2,10 @@
 
 use std::path::Path;
 use std::sync::mpsc::Receiver;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use gfs2_fs::Error;
+use parking_lot::Mutex;
 use rustix::fs::{major, minor};
 use signal_hook::iterator::Signals;
 use supervisor::Supervisor;
@@ -25,7 +25,7 @@ pub(super) fn unmount_on_signal(mut signals: Signals, device: &Path, supervisor:
         let number = rustix::fs::stat(device).map(|found| (major(found.st_rdev), minor(found.st_rdev)));
         if let Err(why) = number.map_err(Into::into).and_then(namespace::unmount_everywhere) {
             tracing::error!(device = %device.display(), %why, "cannot unmount after a termination signal; the mount stays active");
-            let mut supervisor = supervisor.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut supervisor = supervisor.lock();
             let stays = supervisor.as_mut().map_or(Ok(()), Supervisor::cancel_stop);
             let _ = stays.inspect_err(|why| tracing::error!(%why, "cannot re-enable automatic restart; the mount will fail if this daemon crashes"));
         }
@@ -38,8 +38,7 @@ pub(super) fn run_periodic_tasks(handler: &Handler, request: &Mutex<MountRequest
     let [mut committed, mut quotas_synced, mut statfs_exchanged]: [Instant; 3] = [Instant::now(); 3];
     handler.drop_inherited_mappings();
     while let Err(std::sync::mpsc::RecvTimeoutError::Timeout) = is_ended.recv_timeout(TICK) {
-        let MountRequest { commit, quota_quantum, statfs_quantum, exits_on_withdraw, .. } =
-            *request.lock().unwrap_or_else(PoisonError::into_inner);
+        let MountRequest { commit, quota_quantum, statfs_quantum, exits_on_withdraw, .. } = *request.lock();
         handler.write_back_if_space_is_short();
         let mut done: Result<(), Error> = handler.fs.tick(restart_if_due(&mut committed, commit));
         if done.is_ok() && restart_if_due(&mut quotas_synced, quota_quantum) {

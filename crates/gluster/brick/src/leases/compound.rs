@@ -2,13 +2,13 @@
 //! request.
 
 use std::sync::atomic::Ordering;
-use std::sync::{Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use gluster_format::Malformed;
 use gluster_format::fop::{Effect, OpenedFd, Reply, Request, Stat};
 use gluster_format::lease::{Compound, Deferred, Statement};
 use gluster_format::xdr::{Reader, Xdr};
+use parking_lot::{Condvar, Mutex};
 use rustix::io::Errno;
 
 use super::Incoming;
@@ -62,16 +62,12 @@ impl PreludeSequencer {
         compound: &Compound<'_>,
         run: impl FnOnce() -> Result<(), CompoundError>,
     ) -> Result<(), CompoundError> {
-        let lock = || self.progress.lock().unwrap_or_else(PoisonError::into_inner);
+        let lock = || self.progress.lock();
         let mut progress = lock();
         while progress.done < compound.preludes_before && !progress.has_failed {
             progress.waiters += 1;
-            let (done, waited);
-            done = progress.done;
-            (progress, waited) = self
-                .progressed
-                .wait_timeout(progress, PRELUDE_START_TIMEOUT)
-                .unwrap_or_else(PoisonError::into_inner);
+            let done = progress.done;
+            let waited = self.progressed.wait_for(&mut progress, PRELUDE_START_TIMEOUT);
             progress.waiters -= 1;
             progress.has_failed |= waited.timed_out() && !progress.is_running && progress.done == done;
         }

@@ -3,10 +3,10 @@
 //! The record is not flushed. A power cut may lose it, like the changes that the mounts have not synced.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use gluster_format::brick::INTERNAL_DIR;
 use gluster_format::write_delegation::WRITING_MOUNTS;
+use parking_lot::{Mutex, MutexGuard};
 use rustix::fs::XattrFlags;
 use rustix::io::Result;
 
@@ -19,7 +19,7 @@ pub(super) struct WritingMounts(Mutex<BTreeSet<u64>>);
 
 impl Brick {
     fn recorded_mounts(&self) -> MutexGuard<'_, BTreeSet<u64>> {
-        self.leases.writing_mounts.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.leases.writing_mounts.0.lock()
     }
 
     fn internal_directory(&self) -> Object {

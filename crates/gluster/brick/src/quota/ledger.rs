@@ -7,10 +7,10 @@
 
 use std::collections::HashSet;
 use std::ops::ControlFlow;
-use std::sync::{MutexGuard, PoisonError};
 
 use gluster_format::quota::{self, Usage};
 use gluster_format::{Gfid, ROOT, brick, shard};
+use parking_lot::MutexGuard;
 use rustix::fs::{FileType, Stat, XattrFlags};
 use rustix::io::{Errno, Result};
 
@@ -35,7 +35,7 @@ pub struct Ledger<'a> {
 
 impl Brick {
     pub(super) fn ledger(&self, version: u32) -> Ledger<'_> {
-        let guard = self.quota.ledger.lock().unwrap_or_else(PoisonError::into_inner);
+        let guard = self.quota.ledger.lock();
         Ledger { brick: self, version, _guard: guard }
     }
 }

@@ -4,7 +4,6 @@
 
 use std::collections::HashMap;
 use std::num::NonZeroUsize;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use gluster_format::dict::{Dict, Value};
@@ -12,6 +11,7 @@ use gluster_format::fop::{Request, StatFs, StatFsOf, Write};
 use gluster_format::quota::{self, Limit, Usage};
 use gluster_format::{Gfid, ROOT, shard};
 use lru::LruCache;
+use parking_lot::{Mutex, MutexGuard};
 use rustix::fs::{OFlags, SeekFrom, Stat};
 use rustix::io::{Errno, Result};
 
@@ -75,7 +75,7 @@ impl Default for UsageCache {
 
 impl UsageCache {
     fn all(&self) -> MutexGuard<'_, LruCache<Gfid, Cached>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub fn record(&self, gfid: Gfid, report: QuotaReport) {

@@ -1,12 +1,12 @@
 //! Suspends the requests that need an answer from `quotad`. They must occupy no thread and no lock, because `quotad`
 //! gets its answer from this brick too.
 
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use gluster_format::Gfid;
 use gluster_format::fop::{Request, Write};
 use gluster_format::lease::Statement;
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use rustix::io::{Errno, Result};
 
 use super::limits::{QuotaReport, Verdict, VolumeUsage};
@@ -33,7 +33,7 @@ pub struct WaitQueue {
 
 impl WaitQueue {
     fn batch(&self) -> MutexGuard<'_, Batch> {
-        self.batch.lock().unwrap_or_else(PoisonError::into_inner)
+        self.batch.lock()
     }
 
     fn add(&self, incoming: &Incoming<'_>, directories: Vec<Gfid>) -> Response {
@@ -50,8 +50,9 @@ impl WaitQueue {
     }
 
     fn take(&self, timeout: Duration) -> Batch {
-        let waited = self.filled.wait_timeout_while(self.batch(), timeout, |batch| batch.calls.is_empty());
-        std::mem::take(&mut waited.unwrap_or_else(PoisonError::into_inner).0)
+        let mut batch = self.batch();
+        self.filled.wait_while_for(&mut batch, |batch| batch.calls.is_empty(), timeout);
+        std::mem::take(&mut batch)
     }
 }
 

@@ -1,12 +1,12 @@
 //! Orders this client's own operations on an inode, which all run under one lock on the bricks.
 
 use std::ops::Range;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use futures_channel::oneshot;
+use parking_lot::Mutex;
 
 use super::journal::overlap;
-use super::locked;
 
 /// The range of stripes that stands for a file's contents and size, or for a directory's entries.
 pub const CONTENTS: Range<u64> = 0..u64::MAX - 1;
@@ -50,7 +50,7 @@ impl Queue {
 impl Claims {
     pub async fn acquire(&self, range: Range<u64>, is_exclusive: bool) -> Claim {
         let (id, granted): (u64, Option<oneshot::Receiver<()>>) = {
-            let queue: &mut Queue = &mut locked(&self.0);
+            let queue: &mut Queue = &mut self.0.lock();
             let (id, at): (u64, usize) = (queue.next_id, queue.entries.len());
             queue.next_id += 1;
             queue.entries.push(Entry { id, range, is_exclusive, grant: None });
@@ -68,7 +68,7 @@ impl Claims {
 
 impl Drop for Claim {
     fn drop(&mut self) {
-        let queue: &mut Queue = &mut locked(&self.claims.0);
+        let queue: &mut Queue = &mut self.claims.0.lock();
         queue.entries.retain(|entry| entry.id != self.id);
         for at in 0..queue.entries.len() {
             if queue.entries[at].grant.is_some() && !queue.is_blocked(at) {

@@ -5,20 +5,21 @@ use std::collections::BTreeMap;
 use std::ops::{Deref, Range};
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use gluster_format::Gfid;
 use gluster_format::fop::LockKind;
+use parking_lot::Mutex;
 
+use super::DisperseSet;
 use super::brick_lock::BrickLock;
 use super::claims::{Claim, Claims, EVERYTHING};
 use super::contents::Contents;
 use super::fragment::Fragment;
 use super::health::Health;
 use super::transaction::Transaction;
-use super::{DisperseSet, locked};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 
@@ -81,7 +82,7 @@ impl Drop for Joined {
 
 impl Drop for EagerLock {
     fn drop(&mut self) {
-        let all: &mut BTreeMap<Gfid, Weak<Self>> = &mut locked(&self.set.eager_locks.0);
+        let all: &mut BTreeMap<Gfid, Weak<Self>> = &mut self.set.eager_locks.0.lock();
         if all.get(&self.gfid).is_some_and(|listed| listed.strong_count() == 0) {
             all.remove(&self.gfid);
         }
@@ -128,11 +129,11 @@ impl EagerLock {
 
 impl DisperseSet {
     fn eager_lock(&self, gfid: &Gfid) -> Option<Arc<EagerLock>> {
-        locked(&self.eager_locks.0).get(gfid).and_then(Weak::upgrade)
+        self.eager_locks.0.lock().get(gfid).and_then(Weak::upgrade)
     }
 
     fn eager_lock_or_new(self: &Arc<Self>, gfid: Gfid) -> Arc<EagerLock> {
-        let all: &mut BTreeMap<Gfid, Weak<EagerLock>> = &mut locked(&self.eager_locks.0);
+        let all: &mut BTreeMap<Gfid, Weak<EagerLock>> = &mut self.eager_locks.0.lock();
         all.get(&gfid).and_then(Weak::upgrade).unwrap_or_else(|| {
             let (claims, current, wants_exclusive, was_used, is_ending, is_held) = Default::default();
             let set: Arc<Self> = Arc::clone(self);
@@ -264,7 +265,7 @@ impl DisperseSet {
 
     /// Ends all of this client's transactions.
     pub async fn end_transactions(&self) {
-        let all: Vec<Gfid> = locked(&self.eager_locks.0).keys().copied().collect();
+        let all: Vec<Gfid> = self.eager_locks.0.lock().keys().copied().collect();
         join_all(all.into_iter().map(|gfid| self.end_transaction(gfid))).await;
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hasher};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
@@ -10,15 +10,16 @@ use gluster_format::fop::{
     EntryPlus, Fsync, Listing, Lookup, OpenDir, OpenedFd, ReadDir, Release, Reply, Request,
 };
 use gluster_format::rpc::Caller;
+use parking_lot::Mutex;
 use rustc_hash::FxHashSet;
 
+use super::DisperseSet;
 use super::answers::{Answers, encode, success};
 use super::claims::ATTRIBUTES;
 use super::eager_lock::{Access, Joined};
 use super::fragment::{self, DATA, SIZE};
 use super::health::Health;
 use super::transaction::Change;
-use super::{DisperseSet, locked};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
@@ -70,12 +71,12 @@ impl DisperseSet {
             is_repeating: false,
             finished: BrickSet::NONE,
         };
-        locked(&self.directories.0).insert(fd, directory);
+        self.directories.0.lock().insert(fd, directory);
         success(OpenedFd { fd })
     }
 
     pub(super) fn release_directory(&self, fd: i64) -> Result<RawReply, Errno> {
-        let directory: OpenDirectory = locked(&self.directories.0).remove(&fd).ok_or(Errno::BADF)?;
+        let directory: OpenDirectory = self.directories.0.lock().remove(&fd).ok_or(Errno::BADF)?;
         if let Some(source) = directory.source {
             self.close_directory(directory.gfid, &source.connected, source.brick, source.fd);
         }
@@ -136,9 +137,9 @@ impl DisperseSet {
         caller: &Caller<'_>,
         read: &ReadDir<'_>,
     ) -> Result<RawReply, Errno> {
-        let mut directory: OpenDirectory = locked(&self.directories.0).remove(&read.fd).ok_or(Errno::BADF)?;
+        let mut directory: OpenDirectory = self.directories.0.lock().remove(&read.fd).ok_or(Errno::BADF)?;
         let outcome: Result<RawReply, Errno> = self.next_page(caller, read, &mut directory).await;
-        locked(&self.directories.0).insert(read.fd, directory);
+        self.directories.0.lock().insert(read.fd, directory);
         if outcome.is_err() {
             // A listing cannot continue after an error.
             self.release_directory(read.fd)?;

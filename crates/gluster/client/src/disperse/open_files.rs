@@ -1,15 +1,16 @@
 //! The files that DHT has open on a disperse set, each with its descriptors on the bricks.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use gluster_format::Gfid;
 use gluster_format::fop::{ANONYMOUS_FD, LockRange, Open, OpenedFd, Release, Reply, Request};
 use gluster_format::rpc::Caller;
+use parking_lot::Mutex;
 
+use super::DisperseSet;
 use super::answers::{Answers, success};
 use super::target::Target;
-use super::{DisperseSet, locked};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
@@ -50,21 +51,21 @@ impl OpenFile {
     }
 
     pub fn fd(&self, number: usize) -> i64 {
-        let known: Option<(Option<u32>, i64)> = locked(&self.state).descriptors.get(&number).copied();
+        let known: Option<(Option<u32>, i64)> = self.state.lock().descriptors.get(&number).copied();
         let current = known.filter(|(connection, _)| *connection == self.transport.connection(number));
         current.map_or(ANONYMOUS_FD, |(_, fd)| fd)
     }
 
     pub fn locks(&self) -> Vec<LockRange<'static>> {
-        locked(&self.state).locks.clone()
+        self.state.lock().locks.clone()
     }
 
     pub fn change_locks(&self, change: impl FnOnce(&mut Vec<LockRange<'static>>)) {
-        change(&mut locked(&self.state).locks);
+        change(&mut self.state.lock().locks);
     }
 
     pub fn lose_locks(&self) {
-        locked(&self.state).has_lost_locks = true;
+        self.state.lock().has_lost_locks = true;
     }
 
     fn close(&self, number: usize, (connection, fd): (Option<u32>, i64)) {
@@ -77,7 +78,7 @@ impl OpenFile {
 
 impl Drop for OpenFile {
     fn drop(&mut self) {
-        let descriptors = std::mem::take(&mut locked(&self.state).descriptors);
+        let descriptors = std::mem::take(&mut self.state.lock().descriptors);
         descriptors.into_iter().for_each(|(number, descriptor)| self.close(number, descriptor));
     }
 }
@@ -88,15 +89,15 @@ pub struct OpenFiles(Mutex<BTreeMap<(Gfid, i64), Arc<OpenFile>>>);
 
 impl OpenFiles {
     pub fn get(&self, gfid: Gfid, fd: i64) -> Option<Arc<OpenFile>> {
-        locked(&self.0).get(&(gfid, fd)).cloned()
+        self.0.lock().get(&(gfid, fd)).cloned()
     }
 
     pub fn of(&self, gfid: Gfid) -> Vec<Arc<OpenFile>> {
-        locked(&self.0).range((gfid, i64::MIN)..=(gfid, i64::MAX)).map(|(_, file)| Arc::clone(file)).collect()
+        self.0.lock().range((gfid, i64::MIN)..=(gfid, i64::MAX)).map(|(_, file)| Arc::clone(file)).collect()
     }
 
     pub fn close_all(&self) {
-        let files = std::mem::take(&mut *locked(&self.0));
+        let files = std::mem::take(&mut *self.0.lock());
         drop(files);
     }
 }
@@ -116,7 +117,7 @@ impl DisperseSet {
     /// held through it is lost.
     pub(super) fn target_of(&self, gfid: Gfid, fd: i64) -> Result<Target, Errno> {
         match self.files.get(gfid, fd) {
-            Some(file) if locked(&file.state).has_lost_locks => Err(Errno::BADFD),
+            Some(file) if file.state.lock().has_lost_locks => Err(Errno::BADFD),
             file => Ok(Target::new(gfid, file)),
         }
     }
@@ -147,7 +148,7 @@ impl DisperseSet {
         for (brick, fd) in fds {
             let (number, descriptor) = (self.numbers[brick], (connected.connections[brick], fd));
             if file.fd(number) == ANONYMOUS_FD {
-                locked(&file.state).descriptors.insert(number, descriptor);
+                file.state.lock().descriptors.insert(number, descriptor);
             } else {
                 file.close(number, descriptor);
             }
@@ -160,7 +161,7 @@ impl DisperseSet {
             return Err(Errno::NOTCONN);
         }
         let fd: i64 = self.new_fd();
-        locked(&self.files.0).insert((file.gfid, fd), Arc::new(file));
+        self.files.0.lock().insert((file.gfid, fd), Arc::new(file));
         Ok(fd)
     }
 
@@ -219,7 +220,7 @@ impl DisperseSet {
 
     pub(super) async fn release(self: &Arc<Self>, gfid: Gfid, fd: i64) -> Result<RawReply, Errno> {
         self.end_transaction(gfid).await;
-        let file: Option<Arc<OpenFile>> = locked(&self.files.0).remove(&(gfid, fd));
+        let file: Option<Arc<OpenFile>> = self.files.0.lock().remove(&(gfid, fd));
         file.map(|_| success(())).ok_or(Errno::BADF)
     }
 
@@ -236,7 +237,7 @@ impl DisperseSet {
 
     /// Reopens all files on the bricks that have reconnected.
     pub async fn reopen(&self) {
-        let files: Vec<Arc<OpenFile>> = locked(&self.files.0).values().cloned().collect();
+        let files: Vec<Arc<OpenFile>> = self.files.0.lock().values().cloned().collect();
         for file in files {
             self.reopen_file(&file).await;
         }
@@ -244,8 +245,8 @@ impl DisperseSet {
 
     /// Takes over the descriptor `fd` from the same set in the previous graph. Returns false if it is closed.
     pub async fn adopt(&self, before: &Self, gfid: Gfid, fd: i64) -> bool {
-        let Some(file) = locked(&before.files.0).remove(&(gfid, fd)) else { return false };
-        locked(&self.files.0).insert((gfid, fd), Arc::clone(&file));
+        let Some(file) = before.files.0.lock().remove(&(gfid, fd)) else { return false };
+        self.files.0.lock().insert((gfid, fd), Arc::clone(&file));
         self.reopen_file(&file).await;
         true
     }

@@ -3,14 +3,15 @@
 //! DHT expects a brick's locks and descriptors to last exactly as long as the connection. The set's connection
 //! therefore ends, and everything is released, when too few bricks are left or a lock has lost too many.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use gluster_format::fop::{EntryLockCommand, LockCommand, LockKind, LockRange, Request};
 use gluster_format::rpc::Caller;
+use parking_lot::Mutex;
 
+use super::DisperseSet;
 use super::answers::success;
 use super::brick_lock::{BrickLock, LockId, Scope};
-use super::{DisperseSet, locked};
 use crate::Errno;
 use crate::transport::RawReply;
 
@@ -30,7 +31,7 @@ struct State {
 impl DisperseSet {
     /// The number of the current connection to the set, as [`crate::Transport::connection`] defines it.
     pub(super) fn connection(&self) -> Option<u32> {
-        let (epoch, mut state) = (self.transport.epoch(), locked(&self.session.0));
+        let (epoch, mut state) = (self.transport.epoch(), self.session.0.lock());
         if state.epoch != Some(epoch) {
             let is_connected: bool = self.is_served_by(|number| self.transport.connection(number).is_some());
             let has_lost_lock: bool =
@@ -72,7 +73,7 @@ impl DisperseSet {
         match kind.ok_or(Errno::INVAL)? {
             LockKind::Unlock => {
                 let lock: BrickLock = {
-                    let locks: &mut Vec<BrickLock> = &mut locked(&self.session.0).locks;
+                    let locks: &mut Vec<BrickLock> = &mut self.session.0.lock().locks;
                     locks.swap_remove(locks.iter().position(|lock| *lock.id() == id).ok_or(Errno::INVAL)?)
                 };
                 self.unlock(&lock).await;
@@ -84,7 +85,7 @@ impl DisperseSet {
                     self.unlock(&lock).await;
                     return Err(Errno::NOTCONN);
                 }
-                let state: &mut State = &mut locked(&self.session.0);
+                let state: &mut State = &mut self.session.0.lock();
                 state.locks.push(lock);
                 // A brick may have disconnected since the check.
                 state.epoch = None;

@@ -1,12 +1,11 @@
 //! A transaction: all that this client does to an inode between taking and releasing its lock.
 
-use std::sync::{Mutex, MutexGuard};
-
 use gluster_format::Gfid;
 use gluster_format::brick::SYNC_XATTROP;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{Attributes, Reply, Request};
 use gluster_format::rpc::Caller;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::answers::Answers;
 use super::brick_lock::BrickLock;
@@ -14,7 +13,7 @@ use super::contents::Contents;
 use super::fragment::{self, DATA, DIRTY, Fragment, METADATA, VERSION, counters};
 use super::health::Health;
 use super::target::Target;
-use super::{DisperseSet, locked, version};
+use super::{DisperseSet, version};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
@@ -105,7 +104,7 @@ impl Transaction {
     }
 
     pub fn contents(&self) -> MutexGuard<'_, Contents> {
-        locked(&self.contents)
+        self.contents.lock()
     }
 
     pub fn size(&self) -> u64 {
@@ -118,7 +117,7 @@ impl Transaction {
 
     /// Those of `bricks` that still hold the lock and have missed nothing.
     pub fn remaining(&self, bricks: BrickSet) -> BrickSet {
-        let dropped: BrickSet = locked(&self.marks).dropped;
+        let dropped: BrickSet = self.marks.lock().dropped;
         bricks.intersection(self.lock.holders()).difference(dropped)
     }
 
@@ -133,29 +132,29 @@ impl Transaction {
     }
 
     pub fn begin_recovery(&self) {
-        locked(&self.marks).is_recovery = true;
+        self.marks.lock().is_recovery = true;
     }
 
     pub fn drop_bricks(&self, bricks: BrickSet) {
-        let marks: &mut Marks = &mut locked(&self.marks);
+        let marks: &mut Marks = &mut self.marks.lock();
         marks.dropped = marks.dropped.union(bricks);
     }
 
     pub fn has_marked(&self, counter: usize) -> bool {
-        locked(&self.marks).members[counter].is_some()
+        self.marks.lock().members[counter].is_some()
     }
 
     pub fn is_broken(&self) -> bool {
-        locked(&self.marks).is_broken
+        self.marks.lock().is_broken
     }
 
     pub fn note_healed(&self) {
-        locked(&self.marks).is_healed = true;
+        self.marks.lock().is_healed = true;
     }
 
     /// Gives up after a change that too few bricks have confirmed. Returns `errno`.
     pub fn abandon(&self, errno: Errno) -> Errno {
-        let marks: &mut Marks = &mut locked(&self.marks);
+        let marks: &mut Marks = &mut self.marks.lock();
         marks.is_broken = true;
         marks.is_removed |= errno == Errno::STALE && self.found.is_file();
         errno
@@ -165,7 +164,7 @@ impl Transaction {
     pub fn require(&self, needed: usize) -> Result<BrickSet, Errno> {
         let is_complete: bool = self.found.unreachable().is_empty() && self.good() == self.found.good();
         match self.good() {
-            _ if locked(&self.marks).is_removed => Err(Errno::STALE),
+            _ if self.marks.lock().is_removed => Err(Errno::STALE),
             _ if self.is_broken() => Err(Errno::NOTCONN),
             good if good.len() >= needed => Ok(good),
             _ => Err(if is_complete { Errno::IO } else { Errno::NOTCONN }),
@@ -214,7 +213,7 @@ impl DisperseSet {
 
     /// `quorum-count` binds applications only. Otherwise an inode with fewer good bricks could never be healed.
     fn quorum(&self, transaction: &Transaction) -> usize {
-        if locked(&transaction.marks).is_recovery { self.data_bricks() } else { self.options.quorum() }
+        if transaction.marks.lock().is_recovery { self.data_bricks() } else { self.options.quorum() }
     }
 
     /// The pre-op: makes the bricks ready for a change, and returns those that must receive it.
@@ -265,7 +264,7 @@ impl DisperseSet {
         loop {
             let good: BrickSet = transaction.require(self.data_bricks())?;
             let members: BrickSet = transaction.members(change);
-            let old: Marks = *locked(&transaction.marks);
+            let old: Marks = *transaction.marks.lock();
             let (mut new, mut dirty): (Marks, [u64; 2]) = (old, [0; 2]);
             for &counter in change.counters() {
                 // A change of metadata alone does not involve the bricks that are being healed.
@@ -294,7 +293,7 @@ impl DisperseSet {
             if transaction.good().len() < self.data_bricks() {
                 return Err(transaction.abandon(answers.error(self.data_bricks())));
             }
-            let marks: &mut Marks = &mut locked(&transaction.marks);
+            let marks: &mut Marks = &mut transaction.marks.lock();
             (marks.version, marks.members) = (new.version, new.members);
         }
     }
@@ -356,7 +355,7 @@ impl DisperseSet {
         let is_sound: bool = change == Change::Metadata || transaction.contents().is_sound();
         let mut dirty: [u64; 2] = [0; 2];
         for &counter in change.counters() {
-            let stays_dirty: bool = !locked(&transaction.marks).is_healed
+            let stays_dirty: bool = !transaction.marks.lock().is_healed
                 && transaction.found.fragments(transaction.good()).all(|(_, it)| it.dirty[counter] > 0);
             if stays_dirty || is_complete && (is_sound || counter == METADATA) {
                 dirty[counter] = 1u64.wrapping_neg();

@@ -1,13 +1,14 @@
 //! Eager locking. After a write, the client keeps the data transaction (lock and dirty mark) open briefly,
 //! because more writes usually follow (`cluster.eager-lock`, `cluster.post-op-delay-secs`).
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_channel::oneshot;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{Reply, Request};
 use gluster_format::rpc::Caller;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::data_transaction::DataTransaction;
 use super::{Replicate, Replies};
@@ -78,7 +79,7 @@ impl State {
 
 impl EagerLock {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Changes the state of the eager lock, such as from being acquired to being held, and wakes all tasks

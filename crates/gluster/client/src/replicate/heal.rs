@@ -28,7 +28,7 @@ mod split_brain_choices;
 mod throttle;
 mod tombstones;
 
-use std::sync::{Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::Weak;
 use std::time::Duration;
 
 use gluster_format::dict::Value;
@@ -36,6 +36,7 @@ use gluster_format::fop::{Request, SetAttr};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, ROOT};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::{Loc, Replicate, Replies, TransactionType};
 use crate::Errno;
@@ -131,10 +132,6 @@ impl SelfHeal {
     pub fn is_heal_domain(&self, domain: &str) -> bool {
         self.domain == domain
     }
-}
-
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn changelog_value(counts: [i32; 3]) -> Value<'static> {

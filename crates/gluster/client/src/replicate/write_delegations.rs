@@ -5,13 +5,13 @@
 //! hold a lock there while it waits for the delegation.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use gluster_format::Gfid;
 use gluster_format::fop::{Effect, Request};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::Replicate;
 use crate::session::delegation_request;
@@ -23,7 +23,7 @@ pub(super) struct PinnedInodes(Mutex<BTreeSet<Gfid>>);
 
 impl Replicate {
     fn pinned_inodes(&self) -> MutexGuard<'_, BTreeSet<Gfid>> {
-        self.pinned.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.pinned.0.lock()
     }
 
     /// Makes the next write to the file request a write delegation from each brick.

@@ -15,6 +15,7 @@ use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, ROOT};
 use uuid::Uuid;
 
+use super::Sharding;
 use super::file::SizeLock;
 use super::format::{
     BLOCK_SIZE_MIN, Damage, FILE_SIZE, FILE_SIZE_MAX, Geometry, MARKER_DIRECTORY, SHARD_DIRECTORY,
@@ -22,7 +23,6 @@ use super::format::{
 };
 use super::shards::Removed;
 use super::state::FileState;
-use super::{Sharding, locked};
 use crate::Errno;
 use crate::inode::{FILE, Inode};
 use crate::replicate::RequestedXattrs;
@@ -72,7 +72,7 @@ pub(super) struct Deleter {
 
 impl Sharding {
     pub(super) fn start_deleter(self: &Arc<Self>) {
-        if !std::mem::replace(&mut locked(&self.deleter).is_started, true) {
+        if !std::mem::replace(&mut self.deleter.lock().is_started, true) {
             let layer: Weak<Self> = Arc::downgrade(self);
             self.spawner.spawn(|| delete_until_dropped(layer));
         }
@@ -81,12 +81,12 @@ impl Sharding {
     pub(super) fn wake_deleter(self: &Arc<Self>) {
         self.start_deleter();
         // Dropping the sender completes the receiver.
-        drop(locked(&self.deleter).wake.take());
+        drop(self.deleter.lock().wake.take());
     }
 
     /// Has the background task examine the shards of `geometry`, even if the file has no marker.
     fn remember(&self, file: Gfid, geometry: Geometry, parent: Option<Gfid>) {
-        let removals: &mut BTreeMap<Gfid, Removal> = &mut locked(&self.deleter).removals;
+        let removals: &mut BTreeMap<Gfid, Removal> = &mut self.deleter.lock().removals;
         if removals.len() < BATCH_MAX {
             let known: &mut Removal =
                 removals.entry(file).or_insert(Removal { parent, geometry, swept_in: None });
@@ -176,7 +176,7 @@ impl Sharding {
 
     /// Acts on all markers and remembered removals. Returns whether none is left.
     async fn delete_all(self: &Arc<Self>) -> Result<bool, Errno> {
-        let mut files: BTreeSet<Gfid> = locked(&self.deleter).removals.keys().copied().collect();
+        let mut files: BTreeSet<Gfid> = self.deleter.lock().removals.keys().copied().collect();
         let directory: Option<Arc<Inode>> = self.directory(MARKER_DIRECTORY, false).await?;
         let mut is_done: bool = true;
         if let Some(directory) = &directory {
@@ -188,7 +188,7 @@ impl Sharding {
             is_done &= self.volume.list_every_copy(directory.gfid, take).await.is_ok();
         }
         for file in files {
-            let swept_in: Option<u64> = locked(&self.deleter).removals.get(&file).and_then(|it| it.swept_in);
+            let swept_in: Option<u64> = self.deleter.lock().removals.get(&file).and_then(|it| it.swept_in);
             if swept_in == Some(self.volume.transport().epoch()) {
                 is_done = false;
                 continue;
@@ -257,7 +257,7 @@ impl Sharding {
         survivor: Option<Survivor<'_>>,
     ) -> Result<Outcome, Errno> {
         let (root, name): (&Caller<'_>, String) = (&Caller::default(), marker_name(file));
-        let removal: Option<Removal> = locked(&self.deleter).removals.get(&file).copied();
+        let removal: Option<Removal> = self.deleter.lock().removals.get(&file).copied();
         let mut geometry: Option<Geometry> = removal.map(|removal| removal.geometry);
         if let Some(directory) = directory
             && let Some((marker, _)) =
@@ -311,7 +311,7 @@ impl Sharding {
                 }
                 self.remove_shards(file, geometry.shards()).await?;
                 if !self.volume.has_had_all_bricks_since(epoch) {
-                    locked(&self.deleter).removals.entry(file).and_modify(|it| it.swept_in = Some(epoch));
+                    self.deleter.lock().removals.entry(file).and_modify(|it| it.swept_in = Some(epoch));
                 }
             }
             _ => return Ok(Outcome::Postponed),
@@ -323,7 +323,7 @@ impl Sharding {
         if let Some(directory) = directory {
             optional(self.volume.unlink(root, directory, name.as_bytes()).await)?;
         }
-        locked(&self.deleter).removals.remove(&file);
+        self.deleter.lock().removals.remove(&file);
         Ok(Outcome::Done)
     }
 }
@@ -338,7 +338,7 @@ async fn delete_until_dropped(layer: Weak<Sharding>) {
     let mut pause: Duration = RETRY_PAUSE;
     while let Some(sharding) = layer.upgrade() {
         let (wake, woken): (oneshot::Sender<()>, oneshot::Receiver<()>) = oneshot::channel();
-        locked(&sharding.deleter).wake = Some(wake);
+        sharding.deleter.lock().wake = Some(wake);
         if sharding.delete_all().await == Ok(true) {
             pause = SCAN_INTERVAL;
         }

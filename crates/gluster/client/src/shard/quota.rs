@@ -1,8 +1,8 @@
 //! Keeps a sharded file's block count current while the volume has quota. Bricks charge the file by that count, so a
 //! writer could exceed a limit by all that it allocates while the update is delayed.
 
+use super::ShardedFile;
 use super::file::SizeLock;
-use super::{ShardedFile, locked};
 use crate::Errno;
 
 /// How many 512-byte blocks a file may gain before its count is stored at once.
@@ -17,12 +17,12 @@ pub(super) struct QuotaState {
 
 impl ShardedFile<'_> {
     pub(super) async fn has_quota(&self) -> bool {
-        let (known, now_s) = (*locked(&self.sharding.quota), self.volume.transport().now().0);
+        let (known, now_s) = (*self.sharding.quota.lock(), self.volume.transport().now().0);
         if let Some(known) = known.filter(|known| known.asked_s == now_s) {
             return known.is_enabled;
         }
         let is_enabled = Box::pin(self.volume.is_counted_on(self.inode.subvolume())).await;
-        *locked(&self.sharding.quota) = Some(QuotaState { is_enabled, asked_s: now_s });
+        *self.sharding.quota.lock() = Some(QuotaState { is_enabled, asked_s: now_s });
         is_enabled
     }
 

@@ -13,7 +13,7 @@ use lru::LruCache;
 use rustc_hash::FxBuildHasher;
 
 use super::format::{InternalDirectory, SHARD_DIRECTORY, marker_name, shard_name};
-use super::{ShardedFile, Sharding, locked};
+use super::{ShardedFile, Sharding};
 use crate::inode::{FILE, Inode};
 use crate::volume::{ChangeOptions, DataChange, FileLock, optional};
 use crate::{Errno, LogicalTime, Volume};
@@ -101,13 +101,13 @@ impl Sharding {
         creates: bool,
     ) -> Result<Option<Arc<Inode>>, Errno> {
         let root: &Caller<'_> = &Caller::default();
-        let known: Option<Arc<Inode>> = locked(&self.cache).directory(ROOT);
+        let known: Option<Arc<Inode>> = self.cache.lock().directory(ROOT);
         let mut directory: Arc<Inode> = match known {
             Some(known) => known,
             None => self.keep_directory(ROOT, Box::pin(self.volume.root(root)).await?.0),
         };
         for step in [SHARD_DIRECTORY, wanted] {
-            let known: Option<Arc<Inode>> = locked(&self.cache).directory(step.gfid);
+            let known: Option<Arc<Inode>> = self.cache.lock().directory(step.gfid);
             directory = match known {
                 Some(known) => known,
                 None => match Box::pin(self.find_directory(&directory, step, creates)).await? {
@@ -126,7 +126,7 @@ impl Sharding {
     }
 
     fn keep_directory(&self, key: Gfid, directory: Arc<Inode>) -> Arc<Inode> {
-        locked(&self.cache).directories.insert(key, Arc::clone(&directory));
+        self.cache.lock().directories.insert(key, Arc::clone(&directory));
         directory
     }
 
@@ -134,7 +134,7 @@ impl Sharding {
     /// creates them on new subvolumes, or finds that a power failure has undone their creation.
     pub(super) fn check_directories<T>(&self, outcome: Result<T, Errno>) -> Result<T, Errno> {
         if matches!(outcome, Err(Errno::NOENT | Errno::STALE)) {
-            locked(&self.cache).directories.clear();
+            self.cache.lock().directories.clear();
         }
         outcome
     }
@@ -183,7 +183,7 @@ impl Sharding {
                 Err(Errno::NOENT) => return Ok(None),
                 stale @ Err(Errno::STALE) => drop(self.check_directories(stale)),
                 // The name cannot be healed while a brick lacks the directory, which only its own lookup restores.
-                Err(Errno::NOTCONN) if attempt == 0 => locked(&self.cache).directories.clear(),
+                Err(Errno::NOTCONN) if attempt == 0 => self.cache.lock().directories.clear(),
                 found => return found.map(Some),
             }
         }
@@ -285,7 +285,7 @@ impl Sharding {
         index: u64,
         size_lock: Option<&FileLock<'_>>,
     ) -> Result<Removed, Errno> {
-        locked(&self.cache).shards.pop(&(file, index));
+        self.cache.lock().shards.pop(&(file, index));
         let Some((shard, attributes)) = self.lookup_shard(file, index).await? else {
             return Ok(Removed::default());
         };
@@ -375,7 +375,7 @@ impl ShardedFile<'_> {
             {
                 return Ok(Some((shard.gfid, done)));
             }
-            locked(&self.sharding.cache).shards.pop(&(self.inode.gfid, index));
+            self.sharding.cache.lock().shards.pop(&(self.inode.gfid, index));
         }
         Err(Errno::STALE)
     }
@@ -385,7 +385,7 @@ impl ShardedFile<'_> {
     fn cached_shard(&self, index: u64) -> Option<Arc<Inode>> {
         let (opened_at, epoch): (LogicalTime, u64) =
             (self.state.opened_at(), self.volume.transport().epoch());
-        let cache: &mut ShardCache = &mut locked(&self.sharding.cache);
+        let cache: &mut ShardCache = &mut self.sharding.cache.lock();
         let shard: &CachedShard = cache.shards.get(&(self.inode.gfid, index))?;
         (shard.resolved.0 > opened_at && shard.resolved.1 == epoch).then(|| Arc::clone(&shard.inode))
     }
@@ -410,7 +410,7 @@ impl ShardedFile<'_> {
                 },
             };
             let shard: CachedShard = CachedShard { inode: Arc::clone(&inode), resolved };
-            locked(&self.sharding.cache).insert((self.inode.gfid, index), shard);
+            self.sharding.cache.lock().insert((self.inode.gfid, index), shard);
             return Ok(Some(inode));
         }
         Err(Errno::STALE)

@@ -1,12 +1,12 @@
 //! What this client remembers about a regular file on a sharded volume.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use gluster_format::iatt::{Iatt, replaces_mtime};
+use parking_lot::Mutex;
 
 use super::format::Geometry;
-use super::locked;
 use crate::LogicalTime;
 use crate::inode::Inode;
 
@@ -79,30 +79,30 @@ impl FileState {
     }
 
     pub(super) fn storage(&self) -> Storage {
-        locked(&self.fields).storage
+        self.fields.lock().storage
     }
 
     /// Returns the previous value.
     pub(super) fn set_storage(&self, storage: Storage) -> Storage {
-        std::mem::replace(&mut locked(&self.fields).storage, storage)
+        std::mem::replace(&mut self.fields.lock().storage, storage)
     }
 
     pub(super) fn note_created(&self, geometry: Geometry) {
-        let fields: &mut Fields = &mut locked(&self.fields);
+        let fields: &mut Fields = &mut self.fields.lock();
         (fields.storage, fields.unsynced.is_tracked) = (Storage::Sharded(geometry), true);
     }
 
     pub(super) fn note_opened(&self) {
-        locked(&self.fields).opened_at = LogicalTime::now();
+        self.fields.lock().opened_at = LogicalTime::now();
     }
 
     pub(super) fn opened_at(&self) -> LogicalTime {
-        locked(&self.fields).opened_at
+        self.fields.lock().opened_at
     }
 
     /// Records the size that this client has found under the size lock, at the second `now_s`.
     pub(super) fn note_locked(&self, size: u64, now_s: u64) {
-        let fields: &mut Fields = &mut locked(&self.fields);
+        let fields: &mut Fields = &mut self.fields.lock();
         if fields.left_size.is_some_and(|left| left != size) {
             fields.contended_until_s = now_s + CONTENDED_S;
         }
@@ -110,31 +110,31 @@ impl FileState {
 
     /// Records the size that this client leaves behind.
     pub(super) fn note_unlocking(&self, size: u64) {
-        locked(&self.fields).left_size = Some(size);
+        self.fields.lock().left_size = Some(size);
     }
 
     /// Whether other clients have changed the size recently.
     pub(super) fn is_contended(&self, now_s: u64) -> bool {
-        now_s < locked(&self.fields).contended_until_s
+        now_s < self.fields.lock().contended_until_s
     }
 
     /// Whether this client has held the size lock.
     pub(super) fn has_resized(&self) -> bool {
-        locked(&self.fields).left_size.is_some()
+        self.fields.lock().left_size.is_some()
     }
 
     pub(super) fn note_marker(&self) {
-        locked(&self.fields).has_marker = true;
+        self.fields.lock().has_marker = true;
     }
 
     /// Whether this client has created a marker for the file.
     pub(super) fn has_marker(&self) -> bool {
-        locked(&self.fields).has_marker
+        self.fields.lock().has_marker
     }
 
     /// Records that block `index` was changed at the time `now`, and has gained `blocks`.
     pub(super) fn note_change(&self, index: u64, blocks: i64, now: (i64, u32)) {
-        let fields: &mut Fields = &mut locked(&self.fields);
+        let fields: &mut Fields = &mut self.fields.lock();
         fields.delayed.blocks = fields.delayed.blocks.saturating_add(blocks);
         // The bricks update the base file's time themselves.
         fields.delayed.mtime = (index > 0).then_some(now);
@@ -153,29 +153,29 @@ impl FileState {
     }
 
     pub(super) fn note_removals(&self) {
-        locked(&self.fields).unsynced.has_removals = true;
+        self.fields.lock().unsynced.has_removals = true;
     }
 
     pub(super) fn delayed(&self) -> Delayed {
-        locked(&self.fields).delayed
+        self.fields.lock().delayed
     }
 
     pub(super) fn delay(&self, change: Delayed) {
-        let delayed: &mut Delayed = &mut locked(&self.fields).delayed;
+        let delayed: &mut Delayed = &mut self.fields.lock().delayed;
         delayed.blocks = delayed.blocks.saturating_add(change.blocks);
         delayed.mtime = change.mtime.or(delayed.mtime);
     }
 
     /// Records that `stored` no longer has to be stored.
     pub(super) fn note_stored(&self, stored: Delayed) {
-        let delayed: &mut Delayed = &mut locked(&self.fields).delayed;
+        let delayed: &mut Delayed = &mut self.fields.lock().delayed;
         delayed.blocks = delayed.blocks.saturating_sub(stored.blocks);
         delayed.mtime.take_if(|mtime| Some(*mtime) == stored.mtime);
     }
 
     /// Returns the number of a timer that the caller has to start, to store the delayed changes.
     pub(super) fn request_timer(&self) -> Option<u64> {
-        let fields = &mut *locked(&self.fields);
+        let fields = &mut *self.fields.lock();
         if fields.delayed == Delayed::default() || fields.timer.is_some() {
             return None;
         }
@@ -186,27 +186,27 @@ impl FileState {
 
     /// Returns false if the timer has been cancelled.
     pub(super) fn note_timer_expired(&self, timer: u64) -> bool {
-        locked(&self.fields).timer.take_if(|running| *running == timer).is_some()
+        self.fields.lock().timer.take_if(|running| *running == timer).is_some()
     }
 
     pub(super) fn cancel_timer(&self) {
-        locked(&self.fields).timer = None;
+        self.fields.lock().timer = None;
     }
 
     /// Takes what has to be flushed. If that fails, call [`Self::note_sync_failed`].
     pub(super) fn take_unsynced(&self) -> Unsynced {
         std::mem::replace(
-            &mut locked(&self.fields).unsynced,
+            &mut self.fields.lock().unsynced,
             Unsynced { is_tracked: true, ..Unsynced::default() },
         )
     }
 
     pub(super) fn note_sync_failed(&self) {
-        locked(&self.fields).unsynced.is_tracked = false;
+        self.fields.lock().unsynced.is_tracked = false;
     }
 
     pub(super) fn take_written(&self) -> BTreeSet<u64> {
-        std::mem::take(&mut locked(&self.fields).written)
+        std::mem::take(&mut self.fields.lock().written)
     }
 
     /// The attributes of the whole file, given those of its base file.

@@ -13,7 +13,7 @@ use super::format::{Geometry, SHARD_DIRECTORY};
 use super::shards::{PARALLEL_MAX, all};
 use super::state::{Delayed, FileState, Storage, Unsynced};
 use super::write::BlockChange;
-use super::{ShardedFile, Sharding, locked};
+use super::{ShardedFile, Sharding};
 use crate::inode::Inode;
 use crate::volume::DataChange;
 use crate::{Errno, SetAttributes};
@@ -46,7 +46,7 @@ impl Sharding {
 impl ShardedFile<'_> {
     /// Releases the eager locks on the shards that this client has written.
     async fn release_shards(&self) {
-        let cached = |index: u64| locked(&self.sharding.cache).peek(self.inode.gfid, index);
+        let cached = |index: u64| self.sharding.cache.lock().peek(self.inode.gfid, index);
         let shards: Vec<Arc<Inode>> = self.state.take_written().into_iter().filter_map(cached).collect();
         for batch in shards.chunks(PARALLEL_MAX) {
             join_all(batch.iter().map(|shard| self.volume.release_eager_lock_of(shard))).await;

@@ -1,7 +1,7 @@
 //! Free space on subvolumes, which weights layouts and diverts new files from a full subvolume
 //! (`dht-diskusage.c`).
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use futures_util::future::join_all;
 use gluster_format::ROOT;
@@ -10,6 +10,7 @@ use gluster_format::fop::{Reply, Request, StatFs, StatFsOf};
 use gluster_format::quota::IGNORE_DEEM_STATFS;
 use gluster_format::rpc::Caller;
 use gluster_format::write_delegation::{AMPLE_BYTES, AMPLE_INODES};
+use parking_lot::Mutex;
 
 use super::Volume;
 use crate::dht_options::Preference;
@@ -55,7 +56,7 @@ pub(super) struct UsageCache(Mutex<(Usages, std::ops::Range<u64>)>);
 impl Volume {
     /// The usage of all subvolumes, from the cache or measured again if that has expired.
     pub(super) async fn usages(&self) -> Usages {
-        let cache = || self.usage.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let cache = || self.usage.0.lock();
         let now = self.transport.now().0;
         let (cached, valid) = cache().clone();
         if valid.contains(&now) {

@@ -1,10 +1,10 @@
-use std::sync::Mutex;
 use std::time::Duration;
 
 use futures_channel::oneshot;
 use futures_util::FutureExt;
 use gluster_format::Gfid;
 use gluster_format::fop::Request;
+use parking_lot::Mutex;
 
 use super::*;
 use crate::transport::{RawReply, Task};
@@ -15,7 +15,7 @@ struct RecordingTransport(Mutex<Vec<usize>>);
 
 impl Transport for RecordingTransport {
     fn call(&self, brick: usize, _: &Caller<'_>, _: &Request<'_>, _: &[u8]) -> oneshot::Receiver<RawReply> {
-        self.0.lock().unwrap().push(brick);
+        self.0.lock().push(brick);
         let (sender, receiver) = oneshot::channel();
         sender.send(RawReply { record: vec![0; 20], results: 0 }).unwrap();
         receiver
@@ -49,5 +49,5 @@ fn a_layout_is_locked_in_the_order_of_the_subvolumes_names() {
     let port = Arc::new(RecordingTransport::default());
     let volume = Volume::new(&Graph::read(volfile).unwrap(), &[9, 10], Arc::clone(&port) as _);
     volume.unlock_layout(volume.lock_layout(ROOT).now_or_never().unwrap().unwrap());
-    assert_eq!(*port.0.lock().unwrap(), [10, 9, 10, 9]);
+    assert_eq!(*port.0.lock(), [10, 9, 10, 9]);
 }

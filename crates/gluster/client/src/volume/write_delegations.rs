@@ -1,14 +1,13 @@
 //! A mount's write delegations on all subvolumes, and their recovery after a disconnect.
 
-use std::sync::Mutex;
 use std::time::Duration;
 
 use gluster_format::Gfid;
 use gluster_format::ping_timeout::RESUME_MARGIN;
 use gluster_format::write_delegation::GRACE_MIN;
+use parking_lot::Mutex;
 
 use super::Volume;
-use crate::write_behind::locked;
 use crate::{Errno, Inode};
 
 const PAUSE: Duration = Duration::from_millis(10);
@@ -58,8 +57,8 @@ impl Volume {
                 return outcome;
             }
             while self.transport.epoch() == epoch {
-                if waited >= retention || *locked(&self.lasting_outage.0) == Some(epoch) {
-                    *locked(&self.lasting_outage.0) = Some(epoch);
+                if waited >= retention || *self.lasting_outage.0.lock() == Some(epoch) {
+                    *self.lasting_outage.0.lock() = Some(epoch);
                     return outcome;
                 }
                 let _ = self.transport.sleep(PAUSE).await;

@@ -1,13 +1,13 @@
 //! Reports the loss of buffered changes through every descriptor that had the file open for writing.
 
 use std::fmt;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use gluster_format::Gfid;
+use parking_lot::Mutex;
 use uuid::Uuid;
 
 use super::change::Change;
-use super::locked;
 use super::store::Buffer;
 use crate::{Errno, Handle};
 
@@ -42,7 +42,7 @@ impl WriteFailure {
     /// Attaches the failure to an open file, if that could have written the changes.
     pub fn report_to(self: &Arc<Self>, handle: &Handle) {
         if handle.inode.gfid == self.gfid && handle.is_writable() {
-            let state: &mut State = &mut locked(&handle.writer.0);
+            let state: &mut State = &mut handle.writer.0.lock();
             if !state.is_released {
                 state.failure.get_or_insert_with(|| Arc::clone(self));
                 state.fails_next_write = true;
@@ -73,46 +73,46 @@ struct State {
 
 impl WriterState {
     pub(super) fn pid(&self) -> Option<i32> {
-        locked(&self.0).pid
+        self.0.lock().pid
     }
 
     pub(super) fn set_pid(&self, pid: Option<i32>) {
-        locked(&self.0).pid = pid;
+        self.0.lock().pid = pid;
     }
 
     /// Reports that the deferred creation of the file has failed.
     pub fn fail(&self, gfid: Gfid, errno: Errno) {
-        let state: &mut State = &mut locked(&self.0);
+        let state: &mut State = &mut self.0.lock();
         (state.failure, state.fails_next_write) =
             (Some(Arc::new(WriteFailure { gfid, errno, record: None })), true);
     }
 
     /// Fails once after each failure, so that a writer can go on when a full disk has been cleared.
     pub fn check_write(&self) -> Result<(), Errno> {
-        let fails: bool = std::mem::take(&mut locked(&self.0).fails_next_write);
+        let fails: bool = std::mem::take(&mut self.0.lock().fails_next_write);
         if fails { self.check_close() } else { Ok(()) }
     }
 
     /// Keeps the failure, because a child process may close its copy of the descriptor first.
     pub fn check_close(&self) -> Result<(), Errno> {
-        locked(&self.0).failure.as_ref().map_or(Ok(()), |failure| Err(failure.errno))
+        self.0.lock().failure.as_ref().map_or(Ok(()), |failure| Err(failure.errno))
     }
 
     pub fn take_failure(&self) -> Result<(), Errno> {
-        let Some(failure) = locked(&self.0).failure.take() else { return Ok(()) };
+        let Some(failure) = self.0.lock().failure.take() else { return Ok(()) };
         let errno: Errno = failure.errno;
         failure.release();
         Err(errno)
     }
 
     pub fn release(&self) {
-        locked(&self.0).is_released = true;
+        self.0.lock().is_released = true;
         // close(2) has reported it.
         let _ = self.take_failure();
     }
 
     /// Takes the state over from the same open file in the previous graph.
     pub fn adopt(&self, old: &Self) {
-        *locked(&self.0) = std::mem::take(&mut locked(&old.0));
+        *self.0.lock() = std::mem::take(&mut old.0.lock());
     }
 }

@@ -10,7 +10,7 @@ use gluster_format::Gfid;
 use gluster_format::iatt::Iatt;
 use rustc_hash::FxHashMap;
 
-use super::{WriteBehind, locked};
+use super::WriteBehind;
 use crate::Errno;
 use crate::bursts::Bursts;
 use crate::inode::{FILE, kind};
@@ -78,14 +78,14 @@ impl Walks {
 impl WriteBehind {
     pub fn note_seen(&self, attributes: &Iatt) {
         if self.is_enabled && self.defers && kind(attributes.mode) == FILE {
-            locked(&self.walks).add(attributes.gfid);
+            self.walks.lock().add(attributes.gfid);
         }
     }
 
     /// Counts a change of a file's attributes, and returns whether it is part of a walk.
     pub(super) fn follow_walk(self: &Arc<Self>, pid: i32, changed: &Gfid) -> bool {
         let (s, nsec): (u64, u32) = self.volume.transport().now();
-        let (now, walks): (Duration, &mut Walks) = (Duration::new(s, nsec), &mut locked(&self.walks));
+        let (now, walks): (Duration, &mut Walks) = (Duration::new(s, nsec), &mut self.walks.lock());
         if !walks.bursts.note_change(pid, now) || now < walks.paused_until {
             return false;
         }
@@ -93,13 +93,13 @@ impl WriteBehind {
             let this: Arc<Self> = Arc::clone(self);
             self.spawner.spawn(async move || {
                 let replicas: &Replicate = this.replicas(&file);
-                if !locked(&this.state).is_stopped
+                if !this.state.lock().is_stopped
                     && replicas.is_uncontended(&file.gfid)
 // A delegation would hide a dirty mark from self-heal.
 && replicas.is_healthy(&file.gfid)
                     && replicas.request_delegation(file.gfid).await == Err(Errno::OPNOTSUPP)
                 {
-                    locked(&this.walks).paused_until = now + REFUSAL_PAUSE;
+                    this.walks.lock().paused_until = now + REFUSAL_PAUSE;
                 }
             });
         }

@@ -3,7 +3,7 @@
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_channel::oneshot;
@@ -16,6 +16,7 @@ use gluster_format::xdr::{Reader, Xdr};
 use gluster_format::{Gfid, ping_timeout};
 use gluster_rpc::client::protocol_error;
 use gluster_rpc::{Inbox, Outbox, Socket};
+use parking_lot::{Condvar, Mutex};
 use rustc_hash::FxHashMap;
 
 use super::liveness::Liveness;
@@ -23,7 +24,6 @@ use super::silence::{PING_AFTER, Silence, Verdict};
 use super::{CurrentVolume, Leasing};
 use crate::copiers::Copiers;
 use crate::reactor::{Reactor, Source, Start};
-use crate::sync::locked;
 
 /// A call's payload up to this size is copied to the brick connection's send queue, so that it can be sent
 /// together with other calls.
@@ -124,13 +124,13 @@ impl Connection {
     /// Calls `look` with the client's state of the caching leases on this brick connection. Returns `None` if
     /// leases were not negotiated or the connection has failed.
     pub fn with_session<T>(&self, look: impl FnOnce(&mut Session) -> T) -> Option<T> {
-        locked(&self.state).session.as_mut().map(look)
+        self.state.lock().session.as_mut().map(look)
     }
 
     /// The number of RPC calls sent to the brick on this connection, excluding pings and calls that only
     /// renew leases.
     pub fn calls(&self) -> u64 {
-        locked(&self.state).calls
+        self.state.lock().calls
     }
 
     /// Sends an RPC call to the brick, unless the client can answer it locally under a lease. The returned
@@ -141,7 +141,7 @@ impl Connection {
         purpose: CompoundPurpose<'_>,
         payload: &[u8],
     ) -> oneshot::Receiver<RawReply> {
-        let state = &mut *locked(&self.state);
+        let state = &mut *self.state.lock();
         if let (Some(session), CompoundPurpose::Request(request)) = (&mut state.session, purpose)
             && let Some(answer) = session.try_reply_locally(uptime(), caller, request)
         {
@@ -234,7 +234,7 @@ impl Connection {
     /// Sends as much as the socket takes, without the connection's lock. The reactor is woken for the rest.
     fn copy(&self, mut outbox: Outbox) {
         let sent: io::Result<()> = outbox.flush(&self.socket);
-        let state: &mut State = &mut locked(&self.state);
+        let state: &mut State = &mut self.state.lock();
         outbox.append(std::mem::take(&mut state.outbox));
         (state.outbox, state.is_copying) = (outbox, false);
         match sent {
@@ -299,18 +299,14 @@ impl Connection {
     /// client's caching leases, sends held-back requests that no later call has taken along, and pings the
     /// brick if it is silent.
     pub fn run_timers(self: &Arc<Self>, liveness: &Liveness) -> io::Error {
-        let mut state = locked(&self.state);
+        let mut state = self.state.lock();
         let [mut renewed_at, mut checked_at] = [Instant::now(); 2];
         let (mut silence, mut reported_timeout_s) = (Silence::default(), self.first_ping_timeout_s);
         loop {
             let (xid, was_lingering) = (state.xid, state.is_lingering);
             let pause = if was_lingering { Session::LINGER } else { PING_AFTER };
             let is_calm = |state: &mut State| state.failure.is_none() && state.is_lingering == was_lingering;
-            state = self
-                .wakeup
-                .wait_timeout_while(state, pause, is_calm)
-                .unwrap_or_else(PoisonError::into_inner)
-                .0;
+            self.wakeup.wait_while_for(&mut state, is_calm, pause);
             let elapsed = std::mem::replace(&mut checked_at, Instant::now()).elapsed();
             if std::mem::take(&mut state.has_received) || state.waiting.is_empty() {
                 silence = Silence::default();
@@ -352,8 +348,7 @@ impl Connection {
     /// Cancels all calls that await a reply from the brick, and invalidates what the kernel has cached under
     /// leases from it.
     pub fn close(&self) {
-        let ended =
-            std::mem::replace(&mut *locked(&self.state), State { has_ended: true, ..State::default() });
+        let ended = std::mem::replace(&mut *self.state.lock(), State { has_ended: true, ..State::default() });
         drop(ended);
         self.leasing.iter().for_each(|leasing| leasing.invalidate_all());
     }
@@ -361,7 +356,7 @@ impl Connection {
 
 impl Source for Connection {
     fn ready(self: Arc<Self>, _start: Start<'_>) {
-        let (mut state, mut upcalls) = (locked(&self.state), Upcalls::default());
+        let (mut state, mut upcalls) = (self.state.lock(), Upcalls::default());
         if state.is_congested {
             self.drain(&mut state);
         }
@@ -370,7 +365,7 @@ impl Source for Connection {
         }
         drop(state);
         for (gfid, domain) in upcalls.contended {
-            let volume = locked(&self.volume).upgrade();
+            let volume = self.volume.lock().upgrade();
             volume.inspect(|volume| volume.yield_lock(&gfid, &domain));
         }
         if let Some(leasing) = self.leasing.clone().filter(|_| !upcalls.recalled.is_empty()) {
@@ -379,6 +374,6 @@ impl Source for Connection {
     }
 
     fn flush(self: Arc<Self>) {
-        self.drain(&mut locked(&self.state));
+        self.drain(&mut self.state.lock());
     }
 }

@@ -20,7 +20,6 @@ use mount_options::glusterfs::Family;
 use super::connection::Connection;
 use super::{BrickConnections, BrickLink};
 use crate::portmap::brick_port;
-use crate::sync::locked;
 use crate::tcp::{connect, connect_privileged, with_tls_advice};
 
 const VOLUME_ID_KEY: &str = "volume-id";
@@ -41,7 +40,7 @@ impl BrickConnections {
             Ok(port) => port,
             Err(_) => brick_port(host, path, family)?,
         };
-        let tls: Option<Arc<TlsConfig>> = locked(&link.tls).clone();
+        let tls: Option<Arc<TlsConfig>> = link.tls.lock().clone();
         let mut stream = match boolean(get("client-bind-insecure")) {
             Some(false) => connect_privileged(host, port, family, tls.as_deref())?,
             _ => connect(host, port, family, tls.as_deref())?,

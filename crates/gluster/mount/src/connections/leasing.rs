@@ -1,16 +1,16 @@
 //! A mount's leases, combined across all its bricks.
 
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::{join_all, select};
 use gluster_client::{CompoundPurpose, LeaseCoverage, LogicalTime, Session};
 use gluster_format::Gfid;
 use gluster_format::rpc::Caller;
+use parking_lot::Mutex;
 
 use super::{BrickConnections, BrickLink};
 use crate::kernel_cache::{Invalidated, KernelCache};
-use crate::sync::locked;
 
 /// How long an exiting daemon waits for the bricks to accept its deferred requests.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
@@ -56,7 +56,7 @@ impl BrickConnections {
     /// The inodes whose write delegations this process or its predecessor has pinned on a brick.
     pub(super) fn reclaims(&self, link: &BrickLink) -> Vec<Gfid> {
         let mut inodes: Vec<Gfid> =
-            self.leasing.get().map(|leasing| locked(&leasing.reclaims).clone()).unwrap_or_default();
+            self.leasing.get().map(|leasing| leasing.reclaims.lock().clone()).unwrap_or_default();
         let number: Option<usize> = self.all().iter().position(|other| std::ptr::eq(&**other, link));
         inodes.extend(
             self.volume().zip(number).into_iter().flat_map(|(volume, number)| volume.pinned_on(number)),
@@ -68,7 +68,7 @@ impl BrickConnections {
 
     /// Returns the reclaimed delegations whose changes have ended during the handshake.
     pub(super) fn return_needless_reclaims(&self, link: &BrickLink) {
-        let Some(connection) = locked(&link.current).clone() else { return };
+        let Some(connection) = link.current.lock().clone() else { return };
         let needed: Vec<Gfid> = self.reclaims(link);
         let end = |session: &mut Session| {
             session.end_reclaim(&needed);
@@ -81,7 +81,7 @@ impl BrickConnections {
 
     /// Called when the predecessor's changes have been replayed.
     pub fn end_reclaim(&self) {
-        self.leasing.get().inspect(|leasing| locked(&leasing.reclaims).clear());
+        self.leasing.get().inspect(|leasing| leasing.reclaims.lock().clear());
         self.all().iter().for_each(|link| self.return_needless_reclaims(link));
     }
 
@@ -99,7 +99,7 @@ impl BrickConnections {
     /// Called after a brick has connected or disconnected.
     pub(super) fn divide_cache(&self) {
         let Some(leasing) = self.leasing.get() else { return };
-        *locked(&leasing.changed) = LogicalTime::now();
+        *leasing.changed.lock() = LogicalTime::now();
         let all = self.open_connections();
         for connection in &all {
             connection.with_session(|session| session.set_cache_limit(leasing.cache_bytes / all.len()));
@@ -111,8 +111,8 @@ impl BrickConnections {
     pub fn leased_until(&self, gfid: &Gfid, since: LogicalTime) -> Option<Duration> {
         let leasing = self.leasing.get()?;
         let mut earliest = None;
-        for link in &*self.links.read().unwrap_or_else(PoisonError::into_inner) {
-            let Some(connection) = &*locked(&link.current) else { continue };
+        for link in &*self.links.read() {
+            let Some(connection) = &*link.current.lock() else { continue };
             connection.has_leases().then_some(())?;
             let until = match connection.with_session(|session| session.coverage(gfid, since)) {
                 Some(LeaseCoverage::NotInvolved) => continue,
@@ -121,7 +121,7 @@ impl BrickConnections {
             };
             earliest = Some(until.min(earliest.unwrap_or(until)));
         }
-        Some(earliest.filter(|_| *locked(&leasing.changed) < since).unwrap_or_default())
+        Some(earliest.filter(|_| *leasing.changed.lock() < since).unwrap_or_default())
     }
 
     /// Sends all deferred requests and waits for the replies. A lost post-op would leave its file marked for

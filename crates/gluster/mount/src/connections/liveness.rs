@@ -8,16 +8,17 @@
 use std::io;
 use std::net::{Shutdown, TcpStream};
 use std::os::fd::AsRawFd;
+use std::sync::Weak;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32};
-use std::sync::{Mutex, Weak};
 use std::time::Duration;
 
 use gluster_format::ping_timeout::{self, RESUME_MARGIN};
 use gluster_format::volfile::Volume;
+use parking_lot::Mutex;
 use rustix::net::sockopt;
 
-use super::{BrickConnections, locked};
+use super::BrickConnections;
 
 /// The interval between keepalive probes on an idle connection. This is the kernel's minimum.
 const KEEPALIVE: Duration = Duration::from_secs(1);
@@ -66,7 +67,7 @@ impl Liveness {
     pub fn configure(&self, brick: &Volume) -> io::Result<()> {
         let seconds = brick.get(ping_timeout::OPTION).and_then(|seconds| seconds.parse().ok());
         self.ping_timeout_s.store(seconds.unwrap_or(ping_timeout::DEFAULT.as_secs() as u32), Relaxed);
-        locked(&self.socket).as_ref().map_or(Ok(()), |socket| self.set_timeouts(socket))
+        self.socket.lock().as_ref().map_or(Ok(()), |socket| self.set_timeouts(socket))
     }
 
     pub fn ping_timeout_s(&self) -> u32 {
@@ -80,12 +81,12 @@ impl Liveness {
 
     /// Starts watching a new brick connection for a dead server, and sets the socket's timeouts.
     pub fn attach(&self, stream: &TcpStream) -> io::Result<()> {
-        self.set_timeouts(locked(&self.socket).insert(stream.try_clone()?))
+        self.set_timeouts(self.socket.lock().insert(stream.try_clone()?))
     }
 
     /// Closes the connection, which the reactor then notices.
     pub fn close(&self) {
-        if let Some(socket) = locked(&self.socket).take() {
+        if let Some(socket) = self.socket.lock().take() {
             let _ = socket.shutdown(Shutdown::Both);
         }
     }
@@ -108,12 +109,12 @@ impl Liveness {
 
     /// How often TCP has sent the oldest unacknowledged segment again.
     pub fn retransmissions(&self) -> u8 {
-        locked(&self.socket).as_ref().and_then(tcp_info).map_or(0, |info| info.tcpi_retransmits)
+        self.socket.lock().as_ref().and_then(tcp_info).map_or(0, |info| info.tcpi_retransmits)
     }
 
     /// The server's state according to TCP; `None` without a connection.
     pub fn peer(&self) -> Option<PeerState> {
-        let info = tcp_info(locked(&self.socket).as_ref()?)?;
+        let info = tcp_info(self.socket.lock().as_ref()?)?;
         let attempts = info.tcpi_retransmits.max(info.tcpi_probes);
         let silence_ms = info.tcpi_last_ack_recv.min(info.tcpi_last_data_recv);
         Some(if attempts == 0 || silence_ms < SUSPECT_MS {
@@ -149,7 +150,7 @@ pub(super) fn monitor(connections: Weak<BrickConnections>) -> io::Result<()> {
 }
 
 fn fail_over(connections: &BrickConnections) {
-    let Some(volume) = locked(&connections.volume).upgrade() else { return };
+    let Some(volume) = connections.volume.lock().upgrade() else { return };
     for (brick, link) in connections.all().iter().enumerate() {
         let liveness = &link.liveness;
         let Some(peer @ (PeerState::Suspect | PeerState::Dead)) = liveness.peer() else {

@@ -4,8 +4,8 @@ use std::sync::atomic::Ordering::Acquire;
 
 use observe::{Subject, condition, metric};
 
+use super::BrickConnections;
 use super::liveness::PeerState;
-use super::{BrickConnections, locked};
 
 impl BrickConnections {
     /// Adds the state of the brick connections to the mount's entry in `lockstep status`. No brick is called.
@@ -20,7 +20,7 @@ impl BrickConnections {
                 connected += 1;
             } else {
                 let why = peer
-                    .map_or_else(|| locked(&link.last_error).clone(), |_| "its server is silent".to_owned());
+                    .map_or_else(|| link.last_error.lock().clone(), |_| "its server is silent".to_owned());
                 subject.raise_for(
                     &condition::FILESYSTEM_BRICK_DISCONNECTED,
                     &brick,
@@ -28,7 +28,7 @@ impl BrickConnections {
                 );
             }
         }
-        if let Some(tls) = links.iter().find_map(|link| locked(&link.tls).clone()) {
+        if let Some(tls) = links.iter().find_map(|link| link.tls.lock().clone()) {
             tls.raise(&mut subject, "client.ssl");
             if self.open_connections().iter().any(|connection| !connection.is_encrypted()) {
                 let reason: &str =

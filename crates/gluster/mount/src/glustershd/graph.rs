@@ -1,18 +1,18 @@
 //! One volume's translator graph and brick connections in the self-heal daemon.
 
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::SeqCst;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use gluster_client::{TranslatorState, Transport, Volume};
 use gluster_format::volfile::Volume as Translator;
 use observe::Subject;
+use parking_lot::Mutex;
 
 use crate::connections::BrickConnections;
 use crate::error::DaemonError;
 use crate::statedump;
-use crate::sync::locked;
 use crate::volfile::{Findings, Overrides, Volfile};
 
 /// The delay between attempts to reconnect to a brick. It is short because a volume has few healers, and
@@ -47,7 +47,7 @@ impl Graph {
 
     /// The volume, once a volfile has been applied.
     pub fn volume(&self) -> Option<Arc<Volume>> {
-        locked(&self.current).as_ref().map(|(volume, _)| Arc::clone(volume))
+        self.current.lock().as_ref().map(|(volume, _)| Arc::clone(volume))
     }
 
     /// The number of times that any brick has connected or disconnected.
@@ -61,10 +61,10 @@ impl Graph {
     /// If it is unusable. The bricks are then disconnected, so that nothing is healed under outdated settings.
     pub fn apply(&self, text: &str) -> Result<(), DaemonError> {
         let read: Result<Volfile, Findings> = Volfile::read(text, &Overrides::default());
-        *locked(&self.refusal) = read.as_ref().err().cloned().unwrap_or_default();
+        *self.refusal.lock() = read.as_ref().err().cloned().unwrap_or_default();
         let volfile: Volfile = read.inspect_err(|_| self.connections.disconnect_all_except(&[]))?;
         let (volume, bricks) = volfile.build(&self.connections)?;
-        *locked(&self.current) = Some((volume, volfile.translators().to_vec()));
+        *self.current.lock() = Some((volume, volfile.translators().to_vec()));
         self.connections.disconnect_all_except(if self.is_closed.load(SeqCst) { &[] } else { &bricks });
         Ok(())
     }
@@ -77,11 +77,11 @@ impl Graph {
 
     /// Raises the conditions of an unusable volfile.
     pub fn raise(&self, subject: &mut Subject) {
-        locked(&self.refusal).raise(subject);
+        self.refusal.lock().raise(subject);
     }
 
     pub fn states(&self) -> Vec<TranslatorState> {
-        let current = locked(&self.current).clone();
+        let current = self.current.lock().clone();
         current.map_or_else(Vec::new, |(volume, translators)| {
             statedump::states(&translators, &volume, &self.connections)
         })

@@ -1,7 +1,7 @@
 //! Schedules one volume's crawls, and executes `glusterd`'s heal commands.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_executor::block_on;
@@ -10,12 +10,12 @@ use gluster_format::crawl::{CrawlEvent, HealOp};
 use gluster_format::dict::Dict;
 use observe::text::count;
 use observe::{Kind, Subject, condition, metric};
+use parking_lot::{Condvar, Mutex};
 use rustix::io::Errno;
 use uuid::Uuid;
 
 use super::graph::Graph;
 use crate::error::DaemonError;
-use crate::sync::locked;
 
 /// The shortest pause between crawls. It doubles, up to `heal-timeout`, after each crawl that heals nothing.
 const PAUSE_MIN: Duration = Duration::from_millis(250);
@@ -113,27 +113,27 @@ impl Healer {
 
     /// Lets crawls start. If they were paused, one starts at once.
     pub fn resume(&self) {
-        if !std::mem::replace(&mut locked(&self.schedule).is_on, true) {
+        if !std::mem::replace(&mut self.schedule.lock().is_on, true) {
             self.trigger(CrawlTrigger::Index);
         }
     }
 
     /// Keeps further crawls from starting. Returns whether none is running either.
     pub fn pause(&self) -> bool {
-        let mut schedule = locked(&self.schedule);
+        let mut schedule = self.schedule.lock();
         schedule.is_on = false;
         !schedule.is_crawling
     }
 
     /// Disconnects from the bricks, which interrupts any crawl, and ends the crawl loop.
     pub fn end(&self) {
-        locked(&self.schedule).has_ended = true;
+        self.schedule.lock().has_ended = true;
         self.triggered.notify_all();
         self.graph.close();
     }
 
     fn trigger(&self, trigger: CrawlTrigger) {
-        let mut schedule = locked(&self.schedule);
+        let mut schedule = self.schedule.lock();
         schedule.next = trigger.max(schedule.next);
         self.triggered.notify_all();
     }
@@ -143,7 +143,7 @@ impl Healer {
         while let Some((trigger, volume)) = self.wait(wait, epoch) {
             epoch = self.graph.epoch();
             let has_healed = self.crawl_all(&volume, trigger == CrawlTrigger::Full);
-            locked(&self.schedule).is_crawling = false;
+            self.schedule.lock().is_crawling = false;
             observe::refresh();
             let is_quiet = !has_healed && trigger == CrawlTrigger::Timeout;
             pause = if is_quiet { (pause * 2).min(volume.heal_timeout()) } else { PAUSE_MIN };
@@ -156,10 +156,10 @@ impl Healer {
     /// records that the crawl begins. Returns `None` once the healer has ended.
     fn wait(&self, pause: Duration, epoch: u64) -> Option<(CrawlTrigger, Arc<Volume>)> {
         let until = Instant::now() + pause;
-        let mut schedule = locked(&self.schedule);
+        let mut schedule = self.schedule.lock();
         while !schedule.has_ended {
             let Some(volume) = self.graph.volume().filter(|_| schedule.is_on) else {
-                schedule = self.triggered.wait(schedule).unwrap_or_else(PoisonError::into_inner);
+                self.triggered.wait(&mut schedule);
                 continue;
             };
             if self.graph.epoch() != epoch {
@@ -169,11 +169,7 @@ impl Healer {
                 schedule.is_crawling = true;
                 return Some((std::mem::take(&mut schedule.next), volume));
             }
-            schedule = self
-                .triggered
-                .wait_timeout(schedule, CONNECTION_POLL)
-                .unwrap_or_else(PoisonError::into_inner)
-                .0;
+            self.triggered.wait_for(&mut schedule, CONNECTION_POLL);
         }
         None
     }
@@ -202,7 +198,7 @@ impl Healer {
         let kind = if is_full { "FULL" } else { "INDEX" };
         let (start, crawl) =
             (Instant::now(), CrawlEvent { kind: kind.into(), start: ctime(), ..CrawlEvent::default() });
-        locked(&self.crawls).entry(brick).or_default().running = Some((crawl.clone(), Arc::clone(volume)));
+        self.crawls.lock().entry(brick).or_default().running = Some((crawl.clone(), Arc::clone(volume)));
         let BrickPosition { subvolume, replica } = brick;
         if let Err(why) = block_on(volume.heal(brick, is_full)) {
             tracing::warn!(
@@ -228,7 +224,7 @@ impl Healer {
                 "{kind} crawl ended"
             );
         }
-        let mut crawls = locked(&self.crawls);
+        let mut crawls = self.crawls.lock();
         let history = crawls.entry(brick).or_default();
         history.running = None;
         history.healed += healed;
@@ -246,7 +242,7 @@ impl Healer {
         let mut total = CrawlStats::default();
         // Replicas on one server find the same files.
         let mut split_by_set = BTreeMap::new();
-        for (brick, history) in &*locked(&self.crawls) {
+        for (brick, history) in &*self.crawls.lock() {
             total.healed += history.healed;
             total.copied_bytes += history.copied_bytes;
             if let Some(last) = history.ended.last() {
@@ -273,7 +269,7 @@ impl Healer {
 
     fn statistics(&self) -> Dict<'static> {
         let mut output = Dict::default();
-        for (brick, History { ended, running, .. }) in &*locked(&self.crawls) {
+        for (brick, History { ended, running, .. }) in &*self.crawls.lock() {
             let running =
                 running.iter().map(|(crawl, volume)| counted(crawl.clone(), volume.heal_progress(*brick)));
             let all: Vec<CrawlEvent> = ended.iter().cloned().chain(running).collect();

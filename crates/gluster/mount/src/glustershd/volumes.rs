@@ -1,7 +1,7 @@
 //! The volumes of one self-heal daemon, and the requests by which `glusterd` assigns them and triggers crawls.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use gluster_client::TranslatorState;
@@ -12,6 +12,7 @@ use gluster_format::rpc::{AcceptError, Call};
 use gluster_format::xdr::{Reader, Xdr};
 use gluster_rpc::{Connection, Outcome, Service};
 use observe::Subject;
+use parking_lot::Mutex;
 use rustix::io::Errno;
 use uuid::Uuid;
 
@@ -19,7 +20,6 @@ use super::graph::Graph;
 use super::healer::Healer;
 use crate::error::DaemonError;
 use crate::management::Server as Glusterd;
-use crate::sync::locked;
 
 /// The delay between attempts to fetch a volfile.
 const RETRY: Duration = Duration::from_secs(1);
@@ -49,14 +49,14 @@ impl Volumes {
         healer.apply(text)?;
         key.map_or(Ok(()), |key| self.follow(&healer, key, text.to_owned()))?;
         healer.resume();
-        locked(&self.healers).insert(name.to_owned(), healer);
+        self.healers.lock().insert(name.to_owned(), healer);
         Ok(())
     }
 
     /// Connects to the `wanted` volumes and leaves all others. Heals those that are paired with `true`; no heal of
     /// another volume goes on after this returns.
     fn assign(&self, wanted: &BTreeMap<String, bool>) -> Result<(), DaemonError> {
-        let mut healers = locked(&self.healers);
+        let mut healers = self.healers.lock();
         healers.retain(|name, healer| {
             // Only closing its connections interrupts a crawl, so the healer is then replaced.
             let stays: bool = wanted.get(name).is_some_and(|is_healed| *is_healed || healer.pause());
@@ -86,7 +86,7 @@ impl Volumes {
     }
 
     fn all(&self) -> Vec<Arc<Healer>> {
-        locked(&self.healers).values().cloned().collect()
+        self.healers.lock().values().cloned().collect()
     }
 
     /// The daemon's part of each volume's entry in `lockstep status`.

@@ -1,12 +1,11 @@
 //! Decides when applications' requests may run.
 
 use std::pin::pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use async_lock::{RwLock, RwLockReadGuard, RwLockWriteGuard, RwLockWriteGuardArc};
 use futures_util::future::{Either, select};
-
-use crate::sync::locked;
+use parking_lot::Mutex;
 
 /// Returns the output of `work`, or `None` if `timeout` completes first.
 pub(super) async fn within<T>(timeout: impl Future, work: impl Future<Output = T>) -> Option<T> {
@@ -39,11 +38,11 @@ impl Gate {
     /// Must not be called while the gate is closed.
     pub async fn close(&self) {
         let guard = self.entrance.write_arc().await;
-        *locked(&self.closed) = Some(guard);
+        *self.closed.lock() = Some(guard);
     }
 
     pub fn open(&self) {
-        locked(&self.closed).take();
+        self.closed.lock().take();
     }
 
     /// Waits until no request runs. None starts until the guard is dropped, or this wait is abandoned.

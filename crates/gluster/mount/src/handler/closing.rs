@@ -3,13 +3,10 @@
 //! close(2) returns before its RELEASE is answered. Without this order, `flock -n` could fail on a lock that its
 //! holder has already closed.
 
-use std::sync::Mutex;
-
 use futures_channel::oneshot;
 use futures_util::FutureExt;
 use futures_util::future::{Shared, join_all};
-
-use crate::sync::locked;
+use parking_lot::Mutex;
 
 /// The RELEASE requests that are giving up locks, each with its node ID.
 #[derive(Default)]
@@ -20,15 +17,17 @@ impl Closing {
     pub async fn run(&self, node: u64, unlock: impl Future<Output = ()>) {
         let (sender, receiver): (oneshot::Sender<()>, oneshot::Receiver<()>) = oneshot::channel();
         let ended: Shared<oneshot::Receiver<()>> = receiver.shared();
-        locked(&self.0).push((node, ended.clone()));
+        self.0.lock().push((node, ended.clone()));
         unlock.await;
-        locked(&self.0).retain(|(_, other)| !other.ptr_eq(&ended));
+        self.0.lock().retain(|(_, other)| !other.ptr_eq(&ended));
         drop(sender);
     }
 
     /// Waits for the closes of `node` that have begun.
     pub async fn wait_for(&self, node: u64) {
-        let begun: Vec<Shared<oneshot::Receiver<()>>> = locked(&self.0)
+        let begun: Vec<Shared<oneshot::Receiver<()>>> = self
+            .0
+            .lock()
             .iter()
             .filter(|(other, _)| *other == node)
             .map(|(_, ended)| ended.clone())
@@ -51,6 +50,6 @@ mod tests {
         assert!((&mut lock).now_or_never().is_none());
         drop(unlocked);
         assert!(close.now_or_never().and(lock.now_or_never()).is_some());
-        assert!(locked(&closing.0).is_empty());
+        assert!(closing.0.lock().is_empty());
     }
 }

@@ -15,7 +15,6 @@ use super::admission::Admission;
 use super::locks::owner;
 use super::{Handler, Open, Outcome, done, to_fuse_errno};
 use crate::kernel_cache::PendingReply;
-use crate::sync::locked;
 
 /// Flags of fallocate(2) and lseek(2), from linux/falloc.h and unistd.h.
 const FALLOC_KEEP_SIZE: u32 = 1;
@@ -56,7 +55,7 @@ impl Handler {
     /// Closes a file, and releases the locks that belong to it (flock(2), OFD locks).
     pub(super) async fn release(&self, node: u64, fh: u64) {
         let file = self.files.remove(fh);
-        locked(&self.locks).set(node, fh, &[]);
+        self.locks.lock().set(node, fh, &[]);
         if let Some(file) = file {
             let unlock = file.volume.unlock_all(&file.handle);
             if file.handle.locks().is_empty() {

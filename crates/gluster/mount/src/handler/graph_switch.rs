@@ -10,7 +10,6 @@ use gluster_client::{FileSystem, Transport};
 
 use super::admission::within;
 use super::{Handler, Open};
-use crate::sync::locked;
 
 /// How long a pause waits for running requests. One of them may depend on a request that the pause keeps out, as a read
 /// that a mandatory lock blocks does on the unlock.
@@ -41,9 +40,9 @@ impl Handler {
     /// Keeps new requests out and waits for the running ones, unless `timeout` completes first. Requests that wait for a
     /// lock leave the bricks' queues, and join them again afterwards.
     pub(super) async fn drain(&self, timeout: impl Future) -> Option<RwLockWriteGuard<'_, ()>> {
-        locked(&self.waiters).suspend();
+        self.waiters.lock().suspend();
         let drained = within(timeout, self.gate.drain()).await;
-        locked(&self.waiters).resume();
+        self.waiters.lock().resume();
         drained
     }
 

@@ -3,16 +3,15 @@
 //! Other clients may then store data in a form that this one would misread. I/O therefore
 //! fails until a supported volfile arrives. Connections, open files and locks are kept.
 
-use std::sync::Mutex;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::{AcqRel, Acquire};
 
 use fuse::abi::ROOT_ID;
 use fuse::{Operation, Request};
+use parking_lot::Mutex;
 
 use super::Handler;
 use crate::health;
-use crate::sync::locked;
 use crate::volfile::Findings;
 
 /// The unsupported settings of the current volfile, and whether the mount refuses I/O because of them.
@@ -27,14 +26,14 @@ impl Handler {
     /// unsafe to ignore.
     pub fn set_findings(&self, findings: Findings) {
         let holds: bool = findings.objection().is_some();
-        *locked(&self.hold.findings) = findings;
+        *self.hold.findings.lock() = findings;
         if self.hold.is_held.swap(holds, AcqRel) != holds {
             self.kernel.invalidate_all_inodes();
         }
     }
 
     pub fn findings(&self) -> Findings {
-        locked(&self.hold.findings).clone()
+        self.hold.findings.lock().clone()
     }
 
     pub(super) fn is_on_hold(&self) -> bool {

@@ -1,12 +1,12 @@
 //! Describes the mount for statedumps and for the `.meta` directory.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use fuse::abi::ROOT_ID;
 use gluster_client::TranslatorState;
 use gluster_format::volfile::Volume as Translator;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tracing::level_filters::LevelFilter;
 use uuid::Uuid;
@@ -16,7 +16,6 @@ use super::locks::BlockedRequest;
 use crate::meta::Tree;
 use crate::options::MountRequest;
 use crate::statedump;
-use crate::sync::locked;
 
 /// How many graphs `.meta` shows, the current one included.
 const GRAPHS_MAX: usize = 4;
@@ -43,7 +42,8 @@ impl Introspection {
 
     /// The current volfile, with the mount's overrides.
     pub fn volfile(&self) -> String {
-        locked(&self.graphs)
+        self.graphs
+            .lock()
             .back()
             .iter()
             .flat_map(|(_, translators)| translators)
@@ -53,7 +53,7 @@ impl Introspection {
 
     /// The name of the current graph's top translator, which is usually the volume's.
     pub fn top_name(&self) -> String {
-        let graphs = locked(&self.graphs);
+        let graphs = self.graphs.lock();
         graphs
             .back()
             .and_then(|(_, translators)| translators.last())
@@ -77,7 +77,7 @@ impl Introspection {
 impl Handler {
     /// Records the translators of the volfile that the mount serves from now on.
     pub fn set_translators(&self, translators: &[Translator]) {
-        let graphs: &mut VecDeque<(u64, Vec<Translator>)> = &mut locked(&self.introspection.graphs);
+        let graphs: &mut VecDeque<(u64, Vec<Translator>)> = &mut self.introspection.graphs.lock();
         graphs.push_back((graphs.back().map_or(0, |(number, _)| number + 1), translators.to_vec()));
         graphs.drain(..graphs.len().saturating_sub(GRAPHS_MAX));
     }
@@ -86,7 +86,7 @@ impl Handler {
     pub fn dumped_states(&self) -> Vec<TranslatorState> {
         let mut states: Vec<TranslatorState> = self.translator_states();
         states.extend([self.fuse_state(), self.inode_table_state()]);
-        let blocked: Vec<BlockedRequest> = locked(&self.waiters).blocked();
+        let blocked: Vec<BlockedRequest> = self.waiters.lock().blocked();
         states.extend(blocked.iter().zip(1..).flat_map(|(request, number)| self.call_stack(request, number)));
         states
     }
@@ -94,7 +94,7 @@ impl Handler {
     /// A snapshot of `.meta`.
     pub(super) fn meta_tree(&self) -> Tree {
         let states: Vec<TranslatorState> = self.translator_states();
-        let mut tree: Tree = Tree::new(locked(&self.introspection.graphs).make_contiguous(), &states);
+        let mut tree: Tree = Tree::new(self.introspection.graphs.lock().make_contiguous(), &states);
         tree.add_root(&self.introspection.mount_point, &self.fuse_state());
         tree.add_file("logging/loglevel", &self.introspection.log_level_number().to_string());
         // The supervisor has the arguments that the user gave.
@@ -103,13 +103,13 @@ impl Handler {
         let line: String = String::from_utf8_lossy(&words).trim_end_matches('\0').replace('\0', " ");
         tree.add_file("cmdline", &format!("{:#}", json!({ "Cmdlinestr": line })));
         let frame = |request: &BlockedRequest| json!({ "Unique": request.number, "Type": "LK", "UID": request.uid, "Creation_time": request.since.to_string() });
-        let stacks: Vec<Value> = locked(&self.waiters).blocked().iter().map(frame).collect();
+        let stacks: Vec<Value> = self.waiters.lock().blocked().iter().map(frame).collect();
         tree.add_file("frames", &format!("{:#}", json!({ "Call_Count": stacks.len(), "Stack": stacks })));
         tree
     }
 
     fn translator_states(&self) -> Vec<TranslatorState> {
-        let (Some(volume), graphs) = (self.connections.volume(), locked(&self.introspection.graphs)) else {
+        let (Some(volume), graphs) = (self.connections.volume(), self.introspection.graphs.lock()) else {
             return Vec::new();
         };
         let translators: &[Translator] = graphs.back().map_or(&[], |(_, translators)| translators);

@@ -11,7 +11,6 @@ use gluster_format::rpc::Caller;
 
 use super::{Handler, Open, Outcome, to_fuse_errno};
 use crate::kernel_cache::PendingReply;
-use crate::sync::locked;
 
 /// The entries at the first two offsets of every directory.
 const DOTS: [&str; 2] = [".", ".."];
@@ -53,12 +52,12 @@ impl Handler {
             old.volume.close_dir(&old.handle).await;
         }
         self.directories.replace(fh, Open { volume: Arc::clone(volume), handle });
-        locked(&self.positions).restart(fh);
+        self.positions.lock().restart(fh);
         Ok(())
     }
 
     pub(super) async fn release_directory(&self, fh: u64) {
-        locked(&self.positions).close(fh);
+        self.positions.lock().close(fh);
         if let Some(listing) = self.directories.remove(fh) {
             listing.volume.close_dir(&listing.handle).await;
         }
@@ -116,7 +115,7 @@ impl Handler {
             push(&Entry { ino, next_offset, kind, name: OsStr::new(name) }, &EntryOut::default())
         });
         let start = read.offset.saturating_sub(DOTS.len() as u64);
-        let resumed = locked(&self.positions).seek(read.fh, start);
+        let resumed = self.positions.lock().seek(read.fh, start);
         let mut index = start - resumed.base;
         while has_room {
             let mut next = None;
@@ -141,7 +140,7 @@ impl Handler {
                 &known,
             );
             if has_room {
-                locked(&self.positions).deliver(read.fh, position, &named.name);
+                self.positions.lock().deliver(read.fh, position, &named.name);
             } else {
                 self.nodes.forget(known.nodeid, 1);
             }

@@ -15,7 +15,6 @@ use supervisor::{Slot, Table};
 
 use super::admission::Admission;
 use super::{Handler, Outcome, to_fuse_errno};
-use crate::sync::locked;
 
 /// The number of unmatched INTERRUPTs to remember, in case their request is about to block.
 const EARLY_INTERRUPTS_MAX: usize = 4096;
@@ -139,7 +138,7 @@ impl Handler {
     /// Updates the shared-memory records of a file's POSIX locks after a request on `fh`. That request may
     /// also have changed locks taken through the file's other handles.
     pub(super) fn record_locks(&self, node: u64, fh: u64) {
-        let mut records = locked(&self.locks);
+        let mut records = self.locks.lock();
         let others: FxHashSet<_> = records.of_node(node).map(|record| record[1]).collect();
         for fh in std::iter::once(fh).chain(others.into_iter().filter(|other| *other != fh)) {
             if let Ok(file) = self.files.get(fh) {
@@ -190,7 +189,7 @@ impl Handler {
                 outcome => return outcome,
             }
             let outcome = self.wait_for_lock(caller.clone(), request.node, request.unique, args).await;
-            let is_interrupted = locked(&self.waiters).waiting.remove(&request.unique.number()).is_none();
+            let is_interrupted = self.waiters.lock().waiting.remove(&request.unique.number()).is_none();
             match outcome {
                 Err(Errno::INTR) if !is_interrupted => admission.suspend_during(async {}).await,
                 outcome => return outcome,
@@ -209,7 +208,7 @@ impl Handler {
         let (number, since): (u64, Timestamp) = (unique.number(), Timestamp::now());
         let blocked: BlockedRequest =
             BlockedRequest { number, node, uid: caller.uid, pid: caller.pid, since };
-        let interrupt = locked(&self.waiters).add(blocked);
+        let interrupt = self.waiters.lock().add(blocked);
         file.volume.wait_for_lock(&caller, &file.handle, &range, interrupt).await.map_err(to_fuse_errno)?;
         if !Arc::ptr_eq(&file, &self.file(args.fh).await?) {
             // The graph was switched during the wait, and the new handle has no record of the lock.

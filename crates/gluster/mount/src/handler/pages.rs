@@ -11,7 +11,6 @@ use gluster_format::Gfid;
 
 use super::{Handler, Outcome};
 use crate::kernel_cache::PendingReply;
-use crate::sync::locked;
 
 impl Handler {
     /// Whether leases from the bricks guarantee that the reply `pending` stays valid for the FUSE inode
@@ -28,11 +27,11 @@ impl Handler {
             return;
         }
         if self.is_leased(pending, node) == Some(false) {
-            locked(&self.unleased_pages).entry(node).or_default();
+            self.unleased_pages.lock().entry(node).or_default();
         } else if !shards.is_empty()
             && !self.kernel.add_page_sources(&self.connections, pending, node, shards)
         {
-            locked(&self.unleased_pages).entry(node).or_default();
+            self.unleased_pages.lock().entry(node).or_default();
             // The attributes are leased, so the next read would not ask for them.
             self.kernel.invalidate_attributes(node);
         }
@@ -42,9 +41,9 @@ impl Handler {
     /// shards are checked at most once per `interval`.
     fn has_unleased_pages(&self, node: u64, interval: Duration) -> bool {
         if self.kernel.take_outdated_pages(&self.connections, node, interval) {
-            locked(&self.unleased_pages).entry(node).or_default();
+            self.unleased_pages.lock().entry(node).or_default();
         }
-        locked(&self.unleased_pages).contains_key(&node)
+        self.unleased_pages.lock().contains_key(&node)
     }
 
     /// How long the kernel may cache the attributes of the FUSE inode `node`. Zero while its page cache holds
@@ -73,7 +72,7 @@ impl Handler {
             }
             // The kernel's pages may hold buffered data that has been lost.
             (Err(_), Operation::Write(..) | Operation::Flush(_) | Operation::Fsync(_)) => {
-                locked(&self.unleased_pages).insert(request.node, None);
+                self.unleased_pages.lock().insert(request.node, None);
                 self.kernel.invalidate_attributes(request.node);
             }
             // read(2) sends GETATTR with a file handle; stat(2) sends it without.
@@ -81,8 +80,8 @@ impl Handler {
                 let (node, size) = (request.node, out.attr.size);
                 self.has_unleased_pages(node, self.options.attribute_timeout);
                 let before = match self.is_leased(pending, node) {
-                    Some(false) => locked(&self.unleased_pages).insert(node, Some(size)),
-                    _ => locked(&self.unleased_pages).remove(&node),
+                    Some(false) => self.unleased_pages.lock().insert(node, Some(size)),
+                    _ => self.unleased_pages.lock().remove(&node),
                 };
                 // On a new size the kernel drops the pages itself, and a notification would make it ignore this answer.
                 if before.is_some_and(|before| before.is_none_or(|before| before == size)) {
@@ -110,7 +109,7 @@ impl Handler {
     pub(super) fn forget(&self, node: u64, times: u64) {
         self.nodes.forget(node, times);
         if self.nodes.gfid(node).is_none() {
-            locked(&self.unleased_pages).remove(&node);
+            self.unleased_pages.lock().remove(&node);
             self.kernel.forget(node);
         }
     }

@@ -7,7 +7,6 @@ use fuse::{Answer, Call, Errno};
 use gluster_client::{Buffer, Handle, WriteFailure};
 
 use super::{Handler, Open, to_fuse_errno};
-use crate::sync::locked;
 
 /// The ioctl(2) on a mount's directory that replaces its daemon. It returns when the successor serves requests.
 pub const UPGRADE: u32 = rustix::ioctl::opcode::none(b'L', 0xe0);
@@ -29,7 +28,7 @@ impl Handler {
         let mut failures = self.reclaiming.lock().await;
         if let Some((node, flags)) = self.files.inherited(fh) {
             let volume = &*self.volume().await;
-            let (inode, locks) = (self.inode(volume, node).await?, locked(&self.locks).of(node, fh));
+            let (inode, locks) = (self.inode(volume, node).await?, self.locks.lock().of(node, fh));
             let handle = volume.reclaim(inode, flags, &locks).await.map_err(to_fuse_errno)?;
             failures.iter().for_each(|failure| failure.report_to(&handle));
             self.files.replace(fh, Open { volume: Arc::clone(volume), handle });

@@ -2,15 +2,14 @@
 //!
 //! GlusterFS's glusterd stops the removed bricks, a second apart, before it announces the volfile without them.
 
-use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use fuse::{Operation, Request};
 use gluster_client::Transport;
+use parking_lot::Mutex;
 
 use super::Handler;
 use super::admission::Admission;
-use crate::sync::locked;
 
 /// How long a volfile is expected after a decommissioned subvolume is lost.
 const COMMIT_TIME: Duration = Duration::from_secs(20);
@@ -23,7 +22,7 @@ pub(super) struct Shrinking(Mutex<Option<Instant>>);
 impl Shrinking {
     /// Whether to repeat a request that has failed with ENOTCONN. `is_lost` describes the current graph.
     fn allows_retry(&self, is_lost: bool, now: Instant) -> bool {
-        let since: &mut Option<Instant> = &mut locked(&self.0);
+        let since: &mut Option<Instant> = &mut self.0.lock();
         if is_lost {
             since.get_or_insert(now);
         }
@@ -32,7 +31,7 @@ impl Shrinking {
 
     /// Forgets a loss that is too old to have caused the present graph switch.
     pub fn note_graph_switch(&self, now: Instant) {
-        locked(&self.0).take_if(|since| now - *since >= COMMIT_TIME);
+        self.0.lock().take_if(|since| now - *since >= COMMIT_TIME);
     }
 }
 

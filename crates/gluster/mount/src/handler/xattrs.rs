@@ -7,7 +7,6 @@ use gluster_client::{FileSystem, Inode};
 use gluster_format::rpc::Caller;
 
 use super::{Handler, Outcome, done, to_fuse_errno};
-use crate::sync::locked;
 
 /// A virtual xattr that reports the number of FUSE requests, of calls on the current brick connections, and
 /// of blocked lock requests.
@@ -70,7 +69,7 @@ impl Handler {
             Operation::Getxattr(args, name) if name == COUNTS => {
                 volume.await_all_deferred().await;
                 let (requests, calls) = (self.traffic.requests(), self.connections.calls());
-                let waiters = locked(&self.waiters).count();
+                let waiters = self.waiters.lock().count();
                 sized(
                     format!("requests={requests} calls={calls} lock-waiters={waiters}").into_bytes(),
                     args.size,

@@ -1,15 +1,15 @@
 //! The volumes of the quota daemon's volfile, and the connections to their bricks.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use gluster_client::{Unsupported, Volume};
 use gluster_format::volfile::{self, Volume as Translator};
+use parking_lot::Mutex;
 
 use crate::connections::BrickConnections;
 use crate::error::DaemonError;
-use crate::sync::locked;
 use crate::volfile::{Findings, Overrides, Volfile};
 
 /// The delay between attempts to reconnect. It is short because usage on a disconnected subvolume does not count.
@@ -38,7 +38,7 @@ fn split(text: &str) -> Result<Vec<(String, String)>, Findings> {
 
 impl Volumes {
     pub fn get(&self, name: &str) -> Option<Arc<Volume>> {
-        locked(&self.0).get(name).map(|(volume, _)| Arc::clone(volume))
+        self.0.lock().get(name).map(|(volume, _)| Arc::clone(volume))
     }
 
     /// Switches to the volumes of a volfile. A brick that stays keeps its connection, and a volume that cannot be
@@ -52,7 +52,7 @@ impl Volumes {
             }
         }
         tracing::info!(?served, "quotad has loaded its volfile");
-        for (_, (_, connections)) in locked(&self.0).extract_if(|name, _| !served.contains(name)) {
+        for (_, (_, connections)) in self.0.lock().extract_if(|name, _| !served.contains(name)) {
             connections.disconnect_all_except(&[]);
         }
         Ok(())
@@ -60,12 +60,12 @@ impl Volumes {
 
     fn load_volume(&self, name: &str, text: &str) -> Result<(), DaemonError> {
         let known: Option<Arc<BrickConnections>> =
-            locked(&self.0).get(name).map(|(_, known)| Arc::clone(known));
+            self.0.lock().get(name).map(|(_, known)| Arc::clone(known));
         let connections =
             known.map_or_else(|| BrickConnections::new(name), Ok).map_err(DaemonError::Threads)?;
         let _ = connections.retry.set(RECONNECT_DELAY);
         let (volume, bricks) = Volfile::read(text, &Overrides::default())?.build(&connections)?;
-        locked(&self.0).insert(name.to_owned(), (volume, Arc::clone(&connections)));
+        self.0.lock().insert(name.to_owned(), (volume, Arc::clone(&connections)));
         connections.disconnect_all_except(&bricks);
         Ok(())
     }

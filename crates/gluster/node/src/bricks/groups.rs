@@ -2,8 +2,9 @@
 
 use std::collections::HashMap;
 use std::mem::MaybeUninit;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 /// The cache size. Clients choose the ids, so a full cache is simply emptied.
 const USERS_MAX: usize = 4096;
@@ -31,7 +32,7 @@ impl GroupCache {
 
     /// The groups of a user with this primary group. A user unknown to this server has none.
     pub fn of(&self, uid: u32, gid: u32) -> Vec<u32> {
-        let cache = || self.cache.lock().unwrap_or_else(PoisonError::into_inner);
+        let cache = || self.cache.lock();
         if let Some((_, groups)) = cache().get(&(uid, gid)).filter(|(at, _)| at.elapsed() < self.timeout) {
             return groups.clone();
         }

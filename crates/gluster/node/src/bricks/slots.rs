@@ -5,11 +5,12 @@ use std::io::Write;
 use std::ops::Index;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use gluster_brick::{Brick, BrickConfig};
+use parking_lot::{Mutex, MutexGuard};
 use rustix::fs::FlockOperation;
 use uuid::Uuid;
 
@@ -63,17 +64,13 @@ pub struct BrickSlot {
     pid_file: Mutex<Option<File>>,
 }
 
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl BrickSlot {
     pub(super) fn new(export: Export, brick: Brick) -> Self {
         Self { export, brick: Mutex::new(Some(Arc::new(brick))), volfile: None, pid_file: Mutex::default() }
     }
 
     pub(super) fn brick(&self) -> Option<Arc<Brick>> {
-        locked(&self.brick).clone()
+        self.brick.lock().clone()
     }
 
     /// Writes this process's id to the brick's pid file, and locks it.
@@ -88,13 +85,13 @@ impl BrickSlot {
             rustix::fs::flock(&file, FlockOperation::LockExclusive)?;
             file.write_all(format!("{}\n", std::process::id()).as_bytes()).map(|()| file)
         };
-        *locked(&self.pid_file) = Some(write().with_context(|| path.display().to_string())?);
+        *self.pid_file.lock() = Some(write().with_context(|| path.display().to_string())?);
         Ok(())
     }
 
     /// Unlocks the pid file, after which `glusterd` reports the brick as offline.
     pub(super) fn release_pid_file(&self) {
-        locked(&self.pid_file).take();
+        self.pid_file.lock().take();
     }
 }
 
@@ -158,7 +155,7 @@ impl BrickService {
         };
         // Opening a brick can hang on its disk, which must not keep the others from leaving.
         let slot: BrickSlot = loader.open(volfile, check)?;
-        let _changing = locked(&self.bricks.changing);
+        let _changing = self.bricks.changing.lock();
         check(&slot.export)?;
         pid_file.map_or(Ok(()), |path| slot.claim(path))?;
         let number: usize = self.bricks.iter().count();
@@ -172,9 +169,9 @@ impl BrickService {
     /// Stops serving the brick with index `number` and disconnects its clients. If it was this process's last
     /// brick, the RPC server shuts down.
     pub(super) fn detach(&self, number: usize) {
-        let _changing = locked(&self.bricks.changing);
+        let _changing = self.bricks.changing.lock();
         let slot: &BrickSlot = &self.bricks[number];
-        let Some(brick) = locked(&slot.brick).take().as_ref().map(Arc::downgrade) else { return };
+        let Some(brick) = slot.brick.lock().take().as_ref().map(Arc::downgrade) else { return };
         tracing::info!("brick {} is detached", slot.export.name);
         let Some(server) = self.server.get().and_then(Weak::upgrade) else { return };
         self.connections_to(number).iter().for_each(|connection| connection.close());

@@ -1,7 +1,7 @@
 //! Answers `volume status VOLUME mem|inode|fd|callpool` with upstream's keys.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use gluster_brick::{Brick, InodeCounts, Opener};
 use gluster_format::dict::{Dict, Value};
@@ -9,6 +9,7 @@ use gluster_format::program::{self, Fop};
 use gluster_format::rpc::Call;
 use gluster_format::statistics::OPERATIONS;
 use gluster_rpc::{Connection, Outcome};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::Session;
 
@@ -31,7 +32,7 @@ pub struct PendingCalls(Mutex<BTreeMap<u32, PendingCall>>);
 
 impl PendingCalls {
     fn all(&self) -> MutexGuard<'_, BTreeMap<u32, PendingCall>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Lists a call while `serve` runs, and until [`Self::end`] if its reply comes later.

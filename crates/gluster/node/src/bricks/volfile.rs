@@ -3,7 +3,7 @@
 mod features;
 
 use std::path::PathBuf;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use gluster_api::Refusal;
@@ -13,6 +13,7 @@ use gluster_format::Malformed;
 use gluster_format::rpc::Caller;
 use gluster_format::volfile::{self, Volume};
 use gluster_rpc::TlsConfig;
+use parking_lot::RwLock;
 use support::{Risk, Support, Unsupported};
 use uuid::Uuid;
 
@@ -90,12 +91,12 @@ pub enum VolfileError {
 impl Export {
     /// A snapshot of the current access settings.
     pub fn access_policy(&self) -> Arc<AccessPolicy> {
-        Arc::clone(&self.access_policy.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.access_policy.read())
     }
 
     /// Replaces the access settings after a volfile reload.
     pub fn set_access_policy(&self, terms: Arc<AccessPolicy>) {
-        *self.access_policy.write().unwrap_or_else(PoisonError::into_inner) = terms;
+        *self.access_policy.write() = terms;
     }
 
     /// Parses a brick's volfile into its export, identity and options. `host` is this server's name.

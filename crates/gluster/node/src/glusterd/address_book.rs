@@ -2,9 +2,9 @@
 
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::{Mutex, PoisonError};
 
 use gluster_engine::pool::Pool;
+use parking_lot::Mutex;
 
 use super::consensus::raft_id;
 use super::resolve;
@@ -19,15 +19,14 @@ pub struct AddressBook {
 impl AddressBook {
     /// Records the address at which a peer was reached, or from which it connected.
     pub fn record(&self, peer_raft_id: u64, address: IpAddr) {
-        self.last_seen.lock().unwrap_or_else(PoisonError::into_inner).insert(peer_raft_id, address);
+        self.last_seen.lock().insert(peer_raft_id, address);
     }
 
     /// A peer's distinct addresses: those of its names in `pool`, then the one last seen.
     pub fn addresses(&self, pool: &Pool, peer_raft_id: u64) -> Vec<IpAddr> {
         let peer = pool.peers.iter().find(|peer| raft_id(peer.id) == peer_raft_id);
         let named = peer.into_iter().flat_map(|peer| &peer.names).flat_map(|name| resolve::addresses(name));
-        let seen: Option<IpAddr> =
-            self.last_seen.lock().unwrap_or_else(PoisonError::into_inner).get(&peer_raft_id).copied();
+        let seen: Option<IpAddr> = self.last_seen.lock().get(&peer_raft_id).copied();
         let mut addresses: Vec<IpAddr> = Vec::new();
         for address in named.chain(seen) {
             if !addresses.contains(&address) {

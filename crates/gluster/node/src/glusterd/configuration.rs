@@ -1,10 +1,11 @@
 //! The pool's configuration as this server has applied it, and how far the reconciler has followed.
 
+use std::sync::Arc;
 use std::sync::mpsc::Sender;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::Duration;
 
 use gluster_engine::pool::Pool;
+use parking_lot::{Condvar, Mutex, MutexGuard, RwLock};
 
 use super::consensus::Committed;
 
@@ -43,15 +44,15 @@ impl Configuration {
 
     /// A snapshot of the pool's configuration, as far as this server has applied the Raft log.
     pub fn current(&self) -> Arc<Pool> {
-        Arc::clone(&self.current.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.current.read())
     }
 
     /// Makes a configuration the current one, and queues it for the thread that updates this server's files
     /// and processes to match.
     pub fn publish(&self, committed: Committed) {
-        *self.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::clone(&committed.pool);
+        *self.current.write() = Arc::clone(&committed.pool);
         self.progress().published += 1;
-        let _ = self.reconciler.lock().unwrap_or_else(PoisonError::into_inner).send(committed);
+        let _ = self.reconciler.lock().send(committed);
     }
 
     /// Records that the reconciler has finished another configuration.
@@ -63,12 +64,12 @@ impl Configuration {
     /// Waits until this server's files and processes have been updated for every configuration published so
     /// far, or until `timeout`.
     pub fn wait_until_reconciled(&self, timeout: Duration) {
-        let progress = self.progress();
-        let published: u64 = progress.published;
-        drop(self.progressed.wait_timeout_while(progress, timeout, |now| now.reconciled < published));
+        let mut progress = self.progress();
+        let published = progress.published;
+        self.progressed.wait_while_for(&mut progress, |now| now.reconciled < published, timeout);
     }
 
     fn progress(&self) -> MutexGuard<'_, Progress> {
-        self.progress.lock().unwrap_or_else(PoisonError::into_inner)
+        self.progress.lock()
     }
 }

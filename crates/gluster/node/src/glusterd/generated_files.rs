@@ -4,7 +4,8 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::store_files::write_if_changed;
 
@@ -14,7 +15,7 @@ pub struct GeneratedFiles(Mutex<BTreeMap<PathBuf, String>>);
 
 impl GeneratedFiles {
     fn texts(&self) -> MutexGuard<'_, BTreeMap<PathBuf, String>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Returns whether the file has changed.

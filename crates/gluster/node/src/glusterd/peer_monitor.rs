@@ -2,11 +2,12 @@
 //! waits for the network.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use gluster_api::{Volume, VolumeState};
 use gluster_engine::pool::Pool;
+use parking_lot::{Mutex, MutexGuard};
 use uuid::Uuid;
 
 use super::consensus::raft_id;
@@ -49,7 +50,7 @@ struct PeerPoll {
 
 impl PeerMonitor {
     fn lock(&self) -> MutexGuard<'_, MonitorState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Records that the pool's configuration has changed. For a while after that, processes that have yet to

@@ -2,7 +2,8 @@
 
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Mutex, MutexGuard, PoisonError, RwLock};
+
+use parking_lot::{Mutex, MutexGuard, RwLock};
 
 use super::peers::Secret;
 
@@ -23,13 +24,13 @@ impl PoolSecret {
     /// Returns the secret that the pool's servers share. Blocks while [`PoolSecret::replace_between`] is
     /// changing it.
     pub fn current(&self) -> Secret {
-        self.current.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.current.read().clone()
     }
 
     /// Serializes the handling of invitations to join a pool. Each may replace the secret, so two pools must
     /// not both find this server available.
     pub fn lock_for_invitation(&self) -> MutexGuard<'_, ()> {
-        self.invitation_lock.lock().unwrap_or_else(PoisonError::into_inner)
+        self.invitation_lock.lock()
     }
 
     /// Replaces the secret that the pool's servers share, in its file and in memory. If the file cannot be
@@ -38,7 +39,7 @@ impl PoolSecret {
         if let Err(error) = secret.write(&self.path) {
             tracing::error!("cannot save the pool's secret: {error}");
         }
-        *self.current.write().unwrap_or_else(PoisonError::into_inner) = secret;
+        *self.current.write() = secret;
     }
 
     /// Replaces the secret that the pool's servers share: runs `before_save`, writes the new secret to its
@@ -52,7 +53,7 @@ impl PoolSecret {
         before_save: impl FnOnce(),
         after_save: impl FnOnce(),
     ) -> io::Result<()> {
-        let mut current = self.current.write().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.current.write();
         before_save();
         secret.write(&self.path)?;
         after_save();

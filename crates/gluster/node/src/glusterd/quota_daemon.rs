@@ -6,7 +6,7 @@ use std::io;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use gluster_api::Volume;
@@ -14,6 +14,7 @@ use gluster_conf::findings::Component;
 use gluster_engine::pool::Pool;
 use gluster_engine::volgen;
 use gluster_format::quota::QUOTAD_SOCKET;
+use parking_lot::{Mutex, MutexGuard};
 use rustix::process::{Pid, Signal};
 
 use super::detached::{find_process, reap, spawn_detached, terminate};
@@ -35,7 +36,7 @@ pub struct QuotaLock(Mutex<Option<Arc<Pool>>>);
 
 impl QuotaLock {
     pub fn lock(&self) -> MutexGuard<'_, Option<Arc<Pool>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -6,7 +6,6 @@ use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 use std::process::Stdio;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use gluster_api::rebalance::{NodeState, Task, TaskStatus};
@@ -15,6 +14,7 @@ use gluster_conf::findings::Component;
 use gluster_conf::options;
 use gluster_conf::store::FileKind;
 use gluster_engine::volgen;
+use parking_lot::Mutex;
 use uuid::Uuid;
 
 use super::configuration::Configuration;
@@ -97,7 +97,7 @@ impl RebalanceProcesses {
     /// Starts or stops the rebalance process, and updates `node_state.info`, to match the volume's current
     /// task.
     fn reconcile(&self, name: &str, configuration: &Configuration, processes: &Processes) -> io::Result<()> {
-        let _guard = self.lock.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.lock.lock();
         let pool = configuration.current();
         let Ok(volume) = pool.volume(name) else { return Ok(()) };
         let active = volume

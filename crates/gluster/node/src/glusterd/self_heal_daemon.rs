@@ -9,12 +9,13 @@ use std::io;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use gluster_api::{Volume, VolumeState};
 use gluster_conf::findings::Component;
 use gluster_engine::pool::Pool;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::brick_ops;
 use super::detached::{find_process, reap, spawn_detached, terminate};
@@ -45,7 +46,7 @@ struct Assignment {
 
 impl SelfHealLock {
     fn lock(&self) -> MutexGuard<'_, Assignment> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -6,7 +6,6 @@
 use std::collections::HashSet;
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpStream};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use gluster_api::rebalance::RemovalStep;
@@ -14,6 +13,7 @@ use gluster_api::{Brick, Implementation, Refusal, Request, Volume, VolumeState};
 use gluster_conf::findings::Component;
 use gluster_conf::options;
 use gluster_engine::pool::{Peer, Pool};
+use parking_lot::{Mutex, MutexGuard};
 use uuid::Uuid;
 
 use super::processes::Processes;
@@ -81,7 +81,7 @@ impl WithheldBricks {
     }
 
     fn lock(&self) -> MutexGuard<'_, BrickSet> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

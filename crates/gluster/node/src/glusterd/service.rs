@@ -3,7 +3,7 @@
 
 mod peer_calls;
 
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 
 use gluster_format::Malformed;
 use gluster_format::dict::{Dict, Value};
@@ -11,6 +11,7 @@ use gluster_format::handshake::{Done, GetSpec, GetSpecReply, PAUSE_KEY, PortByBr
 use gluster_format::program;
 use gluster_format::rpc::Call;
 use gluster_format::xdr::{Reader, Xdr};
+use parking_lot::Mutex;
 use uuid::Uuid;
 
 use super::peers::{self, SessionAuth};

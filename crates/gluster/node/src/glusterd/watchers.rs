@@ -1,10 +1,11 @@
 //! Tracks which volfile each client has fetched, and notifies the client when it changes or should pause.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Instant;
 
 use gluster_format::program::Callback;
+use parking_lot::{Mutex, MutexGuard};
 use xxhash_rust::xxh64::xxh64;
 
 use super::service::Session;
@@ -36,11 +37,11 @@ pub struct Watchers {
 
 impl Watchers {
     fn all(&self) -> MutexGuard<'_, HashMap<u64, Watcher>> {
-        self.by_connection.lock().unwrap_or_else(PoisonError::into_inner)
+        self.by_connection.lock()
     }
 
     fn pauses(&self) -> MutexGuard<'_, HashMap<String, Instant>> {
-        let mut pauses = self.pauses.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pauses = self.pauses.lock();
         pauses.retain(|_, end| Instant::now() < *end);
         pauses
     }

@@ -1,12 +1,12 @@
 //! How a connection gains its server's trust, and TLS.
 
-use std::sync::MutexGuard;
 use std::sync::atomic::Ordering;
 
 use gluster_format::record::MARK_BYTES;
+use parking_lot::MutexGuard;
 
 use super::Connection;
-use crate::{Inbox, LogLimit, lock};
+use crate::{Inbox, LogLimit};
 
 impl<S> Connection<S> {
     /// Records that the client has authenticated. No new connection displaces it, and the lower limits on its records
@@ -33,7 +33,7 @@ impl<S> Connection<S> {
     }
 
     fn establish(&self, is_identified: bool) -> Result<(), usize> {
-        self.peer.map_or(Ok(()), |peer| lock(&self.admission).establish(self.id, peer.ip(), is_identified))
+        self.peer.map_or(Ok(()), |peer| self.admission.lock().establish(self.id, peer.ip(), is_identified))
     }
 
     pub fn is_identified(&self) -> bool {
@@ -59,7 +59,7 @@ impl<S> Connection<S> {
     /// client has sent more than its call of `call_bytes`, because that input would pass for authenticated.
     pub(crate) fn start_tls(&self, call_bytes: usize, reply: &[u8], session: Option<tls::Session>) -> bool {
         // Held until the end, so that no thread reads the start of the handshake as clear text.
-        let inbox: MutexGuard<'_, Inbox> = lock(&self.inbox);
+        let inbox: MutexGuard<'_, Inbox> = self.inbox.lock();
         if !inbox.is_empty() || self.bytes().0 != (MARK_BYTES + call_bytes) as u64 {
             return false;
         }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use rustix::event::epoll::{self, EventData};
 
 use super::{CONNECTION_EVENTS, Server, log_refusal};
-use crate::{Connection, LISTEN_BACKLOG, LogLimit, Service, Socket, TlsConfig, lock};
+use crate::{Connection, LISTEN_BACKLOG, LogLimit, Service, Socket, TlsConfig};
 
 /// The pause after a failed accept(2). The listener stays ready, for example while descriptors have run out.
 const ACCEPT_RETRY: Duration = Duration::from_millis(10);
@@ -53,7 +53,7 @@ impl<S: Service> Server<S> {
         let session: S::Session = self.service.connected(&connection);
         assert!(connection.session.set(session).is_ok(), "a new connection has no session");
         self.table().insert(id, Arc::clone(&connection));
-        self.displace(peer.and_then(|peer| lock(&self.admission).enter(id, peer.ip())));
+        self.displace(peer.and_then(|peer| self.admission.lock().enter(id, peer.ip())));
         if let Err(error) = epoll::add(&self.epoll, &*connection, EventData::new_u64(id), CONNECTION_EVENTS) {
             if FAILURES.admits(None, error) {
                 tracing::warn!("cannot add a client connection to epoll; closing it: {error}");
@@ -72,7 +72,7 @@ impl<S: Service> Server<S> {
             if self.connection(connection.id).is_none() {
                 return false;
             }
-            let displaced: Option<u64> = lock(&self.admission).allow_large(connection.id);
+            let displaced: Option<u64> = self.admission.lock().allow_large(connection.id);
             self.displace(displaced);
         }
         true

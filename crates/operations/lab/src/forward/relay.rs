@@ -4,9 +4,11 @@
 use std::io::{self, Write};
 use std::net::{IpAddr, Shutdown, TcpListener, TcpStream};
 use std::os::fd::AsFd;
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
+
+use parking_lot::{Condvar, Mutex};
 
 use crate::error::{Context, Error, Result};
 use crate::incarnation::Incarnation;
@@ -40,9 +42,9 @@ struct Slot(Arc<Relay>);
 
 impl Slot {
     fn acquire(relay: &Arc<Relay>) -> Self {
-        let active = relay.active.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut active = relay.active.lock();
         let full = |active: &mut usize| *active >= CONNECTIONS_MAX;
-        let mut active = relay.slot_freed.wait_while(active, full).unwrap_or_else(PoisonError::into_inner);
+        relay.slot_freed.wait_while(&mut active, full);
         *active += 1;
         Self(relay.clone())
     }
@@ -50,7 +52,7 @@ impl Slot {
 
 impl Drop for Slot {
     fn drop(&mut self) {
-        *self.0.active.lock().unwrap_or_else(PoisonError::into_inner) -= 1;
+        *self.0.active.lock() -= 1;
         self.0.slot_freed.notify_one();
     }
 }
@@ -134,7 +136,7 @@ impl Relay {
     }
 
     fn report(&self, why: String) {
-        let mut last_error = self.last_error.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last_error = self.last_error.lock();
         if !why.is_empty() && *last_error != why {
             // The terminal may be closed.
             let _ = writeln!(io::stderr(), "{why}");

@@ -2,9 +2,9 @@
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{PoisonError, RwLock};
 use std::time::Duration;
 
+use parking_lot::RwLock;
 use rustix::io::Errno;
 
 use crate::volume_fault::{FaultKind, VolumeFault};
@@ -74,7 +74,7 @@ impl Faults {
     }
 
     fn change(&self, change: impl FnOnce(&mut State)) {
-        let mut state = self.state.write().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.write();
         change(&mut state);
         self.any.store(state.frozen || !state.list.is_empty(), Ordering::Release);
     }
@@ -86,7 +86,7 @@ impl Faults {
         if !self.any.load(Ordering::Acquire) {
             return Verdict::Pass;
         }
-        let state = self.state.read().unwrap_or_else(PoisonError::into_inner);
+        let state = self.state.read();
         let matching: Vec<FaultKind> =
             state.list.iter().filter(|fault| applies_to(fault, access)).map(|fault| fault.kind).collect();
         let slow_us: u64 =

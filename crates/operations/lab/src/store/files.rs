@@ -7,9 +7,9 @@ use std::io;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Duration;
 
+use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use rustix::fs::{FallocateFlags, SeekFrom, fallocate, seek};
 use rustix::io::Errno;
 use uuid::Uuid;
@@ -82,11 +82,11 @@ impl OpenVolume {
     }
 
     fn lock_shared(&self) -> RwLockReadGuard<'_, bool> {
-        self.cut.read().unwrap_or_else(PoisonError::into_inner)
+        self.cut.read()
     }
 
     fn lock_exclusive(&self) -> RwLockWriteGuard<'_, bool> {
-        self.cut.write().unwrap_or_else(PoisonError::into_inner)
+        self.cut.write()
     }
 
     /// Runs the I/O operation `access` unless a power cut or an injected fault intervenes.
@@ -140,9 +140,7 @@ impl OpenVolume {
         self.with_faults(&wanted, waited, || {
             self.written.store(true, Ordering::Relaxed);
             match &self.unflushed {
-                Some(unflushed) => {
-                    unflushed.lock().unwrap_or_else(PoisonError::into_inner).write(&self.file, offset, bytes)
-                }
+                Some(unflushed) => unflushed.lock().write(&self.file, offset, bytes),
                 None => write_in_pieces(&self.file, bytes, offset),
             }
         })
@@ -150,7 +148,7 @@ impl OpenVolume {
 
     fn flush_cache(&self) {
         if let Some(unflushed) = &self.unflushed {
-            unflushed.lock().unwrap_or_else(PoisonError::into_inner).flush();
+            unflushed.lock().flush();
         }
     }
 
@@ -187,7 +185,7 @@ impl OpenVolume {
         *cut = true;
         self.written.store(false, Ordering::Relaxed);
         if let Some(unflushed) = &self.unflushed {
-            let (lost, total) = unflushed.lock().unwrap_or_else(PoisonError::into_inner).lose(&self.file)?;
+            let (lost, total) = unflushed.lock().lose(&self.file)?;
             eprintln!("power cut: {lost} of {total} unflushed writes are lost");
         }
         Ok(())

@@ -1,9 +1,9 @@
 //! Delayed and hung requests, which are queued here so that they do not block the FUSE threads.
 
 use std::collections::BTreeMap;
-use std::sync::{Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::{Condvar, Mutex};
 use uuid::Uuid;
 
 use super::fuse_server::Job;
@@ -34,8 +34,8 @@ impl Parked {
         self.lock().releases
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, Waiting> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> parking_lot::MutexGuard<'_, Waiting> {
+        self.waiting.lock()
     }
 
     /// Queues an I/O request that a fault holds back. It is retried after the delay `after` or, without one,
@@ -90,18 +90,15 @@ impl Parked {
         loop {
             let now = Instant::now();
             let first = waiting.timed.first_key_value().map(|(&(due, _), _)| due);
-            waiting = match first {
+            match first {
                 Some(due) if due <= now => {
                     if let Some((_, job)) = waiting.timed.pop_first() {
                         return job;
                     }
-                    waiting
                 }
-                Some(due) => {
-                    self.changed.wait_timeout(waiting, due - now).unwrap_or_else(PoisonError::into_inner).0
-                }
-                None => self.changed.wait(waiting).unwrap_or_else(PoisonError::into_inner),
-            };
+                Some(due) => _ = self.changed.wait_until(&mut waiting, due),
+                None => self.changed.wait(&mut waiting),
+            }
         }
     }
 }

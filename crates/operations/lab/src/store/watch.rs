@@ -8,10 +8,11 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::mem::MaybeUninit;
 use std::os::fd::OwnedFd;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use rustix::fs::FileType;
 use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
 use uuid::Uuid;
@@ -103,7 +104,7 @@ impl DiskWatcher {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Uuid, WatchedDisk>> {
-        self.disks.lock().unwrap_or_else(PoisonError::into_inner)
+        self.disks.lock()
     }
 
     /// Updates the inotify watches and device nodes of the servers' disks to match the lab's records, and
@@ -153,7 +154,7 @@ impl DiskWatcher {
         let is_reading = |disks: &mut BTreeMap<Uuid, WatchedDisk>| {
             fresh.iter().any(|volume| disks.get(volume).is_some_and(|disk| disk.reading != ReaderState::Idle))
         };
-        drop(self.read.wait_timeout_while(disks, TABLE_TIMEOUT, is_reading));
+        self.read.wait_while_for(&mut disks, is_reading, TABLE_TIMEOUT);
         done
     }
 

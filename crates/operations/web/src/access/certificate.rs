@@ -1,15 +1,15 @@
 //! The certificate that browsers see.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use http_server::TlsSource;
+use parking_lot::{Mutex, MutexGuard};
 use rustls::ServerConfig;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use crate::error::Error;
-use crate::locked;
 
 const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -17,7 +17,7 @@ const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 pub fn source(chain: PathBuf, key: PathBuf) -> Result<TlsSource, Error> {
     let loaded: Mutex<(Arc<ServerConfig>, Instant)> = Mutex::new((load(&chain, &key)?, Instant::now()));
     Ok(Arc::new(move || {
-        let mut loaded: MutexGuard<'_, (Arc<ServerConfig>, Instant)> = locked(&loaded);
+        let mut loaded: MutexGuard<'_, (Arc<ServerConfig>, Instant)> = loaded.lock();
         if loaded.1.elapsed() > RELOAD_INTERVAL {
             loaded.1 = Instant::now();
             match load(&chain, &key) {

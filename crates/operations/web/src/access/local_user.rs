@@ -5,13 +5,11 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::OwnedFd;
 use std::process::{Command, Output};
-use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use control::Role;
+use parking_lot::{Mutex, MutexGuard};
 use rustix::net::{AddressFamily, SocketFlags, SocketType, netlink};
-
-use crate::locked;
 
 const CACHE_TIME: Duration = Duration::from_secs(10);
 
@@ -55,7 +53,7 @@ impl LocalUsers {
 
     /// Asks id(1), which also knows the users of a directory service.
     fn has_role(&self, uid: u32) -> io::Result<bool> {
-        let mut verdicts: MutexGuard<'_, Verdicts> = locked(&self.verdicts);
+        let mut verdicts: MutexGuard<'_, Verdicts> = self.verdicts.lock();
         verdicts.retain(|_, (_, at)| at.elapsed() < CACHE_TIME);
         if let Some((verdict, _)) = verdicts.get(&uid) {
             return Ok(*verdict);

@@ -1,9 +1,8 @@
 //! Slows collection down while no browser is looking, because every node may run a console.
 
-use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use crate::locked;
+use parking_lot::Mutex;
 
 const LINGER: Duration = Duration::from_secs(60);
 const IDLE_INTERVAL: Duration = Duration::from_secs(10);
@@ -15,11 +14,11 @@ pub struct Demand(Mutex<Option<Instant>>);
 
 impl Demand {
     pub fn note(&self) {
-        *locked(&self.0) = Some(Instant::now());
+        *self.0.lock() = Some(Instant::now());
     }
 
     pub fn is_active(&self) -> bool {
-        locked(&self.0).is_some_and(|at| at.elapsed() < LINGER)
+        self.0.lock().is_some_and(|at| at.elapsed() < LINGER)
     }
 
     /// Sleeps until `interval` after `begun`, or longer without demand.

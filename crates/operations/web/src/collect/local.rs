@@ -2,18 +2,18 @@
 
 use std::collections::VecDeque;
 use std::io;
+use std::sync::Arc;
 use std::sync::mpsc::Receiver;
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use observe::{Event, Status};
+use parking_lot::Mutex;
 use status::Reports;
 use uuid::Uuid;
 
 use super::demand::Demand;
 use super::snapshot::{Notice, Report, Snapshot};
 use super::tools::Tools;
-use crate::locked;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 const DAEMON_TIMEOUT: Duration = Duration::from_secs(2);
@@ -50,14 +50,14 @@ impl Local {
             loop {
                 own.readers.pause(Instant::now(), INTERVAL);
                 let report: Report = Report::new(sampler.sample(), Some(&own.report()));
-                *locked(&own.report) = Arc::new(report);
+                *own.report.lock() = Arc::new(report);
             }
         });
         Ok(local)
     }
 
     pub fn report(&self) -> Arc<Report> {
-        Arc::clone(&locked(&self.report))
+        Arc::clone(&self.report.lock())
     }
 
     pub fn readers(&self) -> &Demand {

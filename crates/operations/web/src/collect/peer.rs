@@ -4,15 +4,15 @@ use std::io::{self, ErrorKind};
 use std::mem::discriminant;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use observe::Severity;
+use parking_lot::{Mutex, MutexGuard};
 use tls::{Context, NodeTls};
 
 use super::client::{Client, SILENCE_MAX};
 use super::{Collector, Notice, Report, Snapshot, Target};
-use crate::locked;
 
 const INTERVAL: Duration = Duration::from_millis(200);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -93,11 +93,11 @@ impl Peer {
     }
 
     pub fn source(&self) -> Source {
-        locked(&self.source).clone()
+        self.source.lock().clone()
     }
 
     pub fn report(&self) -> Option<Arc<Report>> {
-        locked(&self.source).report.clone()
+        self.source.lock().report.clone()
     }
 
     fn port(&self, collector: &Collector) -> u16 {
@@ -123,7 +123,7 @@ impl Peer {
             }
             // The addresses identify the node even if it never answers under this name.
             let given: [String; 2] = [self.target.name(), self.target.host()].map(str::to_owned);
-            locked(&self.source).names =
+            self.source.lock().names =
                 given.into_iter().chain(addresses.iter().map(|own| own.ip().to_string())).collect();
         }
         let mut client: Client = match context {
@@ -141,7 +141,7 @@ impl Peer {
             snapshot.map(|new| Arc::new(Report::new(new, known.as_deref()))).or(known);
         let contact: Contact = report.as_deref().map_or(Contact::Pending, contact_with);
         // The old report is freed outside the lock.
-        let _old: Option<Arc<Report>> = std::mem::replace(&mut locked(&self.source).report, report);
+        let _old: Option<Arc<Report>> = std::mem::replace(&mut self.source.lock().report, report);
         Ok(contact)
     }
 
@@ -155,7 +155,7 @@ impl Peer {
     }
 
     fn record(&self, contact: Contact, collector: &Collector) {
-        let mut source: MutexGuard<'_, Source> = locked(&self.source);
+        let mut source: MutexGuard<'_, Source> = self.source.lock();
         let change: Option<(Severity, String)> = match (&source.contact, &contact) {
             (Contact::Answering, Contact::Silent(why)) => {
                 Some((Severity::Critical, format!("stopped answering ({why})")))

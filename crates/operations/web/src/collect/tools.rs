@@ -6,17 +6,17 @@ use std::io::{self, BufReader, Read};
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Command, Output};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use observe::text::count;
 use observe::{Kind, Subject};
+use parking_lot::Mutex;
 use serde::Deserialize;
 use tls::NodeTls;
 
 use super::local::Local;
 use super::snapshot::{Finding, Report};
-use crate::locked;
 
 const LINT_INTERVAL: Duration = Duration::from_secs(30);
 const SAVED_LINT_AGE_MAX: Duration = Duration::from_secs(600);
@@ -60,11 +60,12 @@ impl Tools {
     }
 
     pub fn findings(&self) -> Option<Vec<Finding>> {
-        locked(&self.findings).clone()
+        self.findings.lock().clone()
     }
 
     pub fn losses(&self) -> BTreeMap<String, String> {
-        locked(&self.losses)
+        self.losses
+            .lock()
             .clone()
             .filter(|(at, _)| at.elapsed() < LOSS_AGE_MAX)
             .map(|(_, texts)| texts)
@@ -86,7 +87,7 @@ impl Tools {
             let files: String = count(files.len() as u64, "file");
             findings.push(unchecked(format!("The view role cannot check {files}, such as {first}.")));
         }
-        *locked(&self.findings) = Some(findings);
+        *self.findings.lock() = Some(findings);
     }
 
     /// Each node predicts its own loss. One that cannot ask the others predicts theirs too.
@@ -103,7 +104,7 @@ impl Tools {
                 .then(|| (node.to_owned(), String::from_utf8_lossy(&output.stdout).into_owned()))
         };
         let texts: BTreeMap<String, String> = nodes.split_whitespace().filter_map(explain).collect();
-        *locked(&self.losses) = Some((Instant::now(), texts));
+        *self.losses.lock() = Some((Instant::now(), texts));
     }
 }
 

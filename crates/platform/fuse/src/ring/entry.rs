@@ -2,10 +2,11 @@
 
 use std::fmt;
 use std::io::{self, IoSlice};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 
 use block::Buffer;
 use io_uring::squeue;
+use parking_lot::{Mutex, MutexGuard};
 use rustix::io::Errno;
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout};
 

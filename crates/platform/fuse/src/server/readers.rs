@@ -1,7 +1,8 @@
 //! Decides which of a server's threads wait for requests.
 
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 /// A spare thread exits after this time.
 const SPARE_TIME_MAX: Duration = Duration::from_secs(10);
@@ -34,7 +35,7 @@ impl Readers {
     }
 
     fn counts(&self) -> MutexGuard<'_, Counts> {
-        self.counts.lock().unwrap_or_else(PoisonError::into_inner)
+        self.counts.lock()
     }
 
     /// Blocks until the calling thread is to read. Returns false if it is to exit instead.
@@ -45,11 +46,11 @@ impl Readers {
             return true;
         }
         counts.spare += 1;
-        counts = self
-            .called
-            .wait_timeout_while(counts, SPARE_TIME_MAX, |counts| counts.calls == 0 && !counts.has_ended)
-            .unwrap_or_else(PoisonError::into_inner)
-            .0;
+        self.called.wait_while_for(
+            &mut counts,
+            |counts| counts.calls == 0 && !counts.has_ended,
+            SPARE_TIME_MAX,
+        );
         let is_called: bool = counts.calls > 0;
         *if is_called { &mut counts.calls } else { &mut counts.spare } -= 1;
         is_called

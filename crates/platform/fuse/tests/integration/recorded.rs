@@ -4,11 +4,11 @@ use std::collections::VecDeque;
 use std::ffi::OsStr;
 use std::io::{self, IoSlice, IoSliceMut};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::sync::Mutex;
 
 use block::Buffer;
 use fuse::abi::InitFlags;
 use fuse::{Extensions, InitOptions, Malformed, Message, Operation, Received, Request, Session, Transport};
+use parking_lot::Mutex;
 use proptest::prelude::*;
 
 /// Pairs of lines: a request in hexadecimal, and its expected decoding.
@@ -47,7 +47,7 @@ impl AsFd for Tape {
 
 impl Transport for Tape {
     fn receive(&self, into: &mut [IoSliceMut<'_>]) -> io::Result<usize> {
-        let request = self.requests.lock().unwrap().pop_front().ok_or(io::ErrorKind::WouldBlock);
+        let request = self.requests.lock().pop_front().ok_or(io::ErrorKind::WouldBlock);
         let request = request.map_err(|_| io::Error::from_raw_os_error(11))?;
         let mut rest = &request[..];
         for part in into {
@@ -62,7 +62,7 @@ impl Transport for Tape {
     fn send(&self, parts: &[IoSlice<'_>]) -> io::Result<()> {
         let answer: Vec<u8> = parts.iter().flat_map(|part| part.iter().copied()).collect();
         assert_eq!(answer[..4], (answer.len() as u32).to_ne_bytes(), "a reply's header gives its length");
-        self.answers.lock().unwrap().push(answer);
+        self.answers.lock().push(answer);
         Ok(())
     }
 }
@@ -117,7 +117,7 @@ fn init_negotiates_the_common_features() {
     assert_eq!((agreed.minor, agreed.max_write_bytes), (45, 1 << 20));
     assert!(agreed.flags.contains(INIT_OPTIONS.flags.or(InitFlags::MAX_PAGES)));
     assert!(!agreed.flags.contains(InitFlags::WRITEBACK_CACHE));
-    let answer = &session.transport().answers.lock().unwrap()[0];
+    let answer = &session.transport().answers.lock()[0];
     assert_eq!(answer.len(), 16 + 64);
     assert_eq!(answer[16..24], [7_u32.to_ne_bytes(), 45_u32.to_ne_bytes()].concat());
     // max_background, congestion_threshold, max_write, time_gran, max_pages
@@ -139,7 +139,7 @@ fn an_old_kernel_is_refused() {
 #[test]
 fn answers_and_notifications_have_the_abis_bytes() {
     let session = session([]);
-    session.transport().answers.lock().unwrap().clear();
+    session.transport().answers.lock().clear();
     let unique = fuse::Unique(0x1122_3344_5566_7788);
     session.reply(unique, b"data").unwrap();
     session.reply_error(unique, rustix::io::Errno::NOSYS).unwrap();
@@ -161,7 +161,7 @@ fn answers_and_notifications_have_the_abis_bytes() {
         [head(16 + 29, 6, 0), deleted.concat()].concat(),
         [head(16 + 32, 9, 0), pruned.concat()].concat(),
     ];
-    assert_eq!(*session.transport().answers.lock().unwrap(), expected);
+    assert_eq!(*session.transport().answers.lock(), expected);
 }
 
 /// Without the negotiated extensions, SETXATTR is shorter and nothing follows the name in a create request.

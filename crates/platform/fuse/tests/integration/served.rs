@@ -4,13 +4,14 @@ use crate::kernel;
 
 use std::fs::File;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use fuse::abi::{Attr, AttrOut, EntryOut, InitFlags, ROOT_ID};
 use fuse::{Answer, Call, Errno, InitOptions, Operation, Server};
 use kernel::{attach, can_mount};
+use parking_lot::Mutex;
 
 const INIT_OPTIONS: InitOptions = InitOptions {
     flags: InitFlags::PARALLEL_DIROPS
@@ -64,7 +65,7 @@ fn owner_of(call: &Call) -> u64 {
 }
 
 fn lock(locks: &Mutex<Locks>, call: Call) {
-    let mut locks = locks.lock().unwrap();
+    let mut locks = locks.lock();
     match call.request().operation {
         Operation::Setlk(lock) | Operation::Setlkw(lock) if lock.lk.kind == libc::F_UNLCK as u32 => {
             let is_owner = locks.owner == Some(lock.owner);
@@ -102,7 +103,7 @@ fn an_answer_can_wait() {
     let server = std::thread::spawn(move || server.run(|call| lock(&served, call)));
     let open = || File::options().read(true).write(true).open(directory.path().join("file")).unwrap();
     let waiting = |count| {
-        while locks.lock().unwrap().waiting.len() != count {
+        while locks.lock().waiting.len() != count {
             std::thread::sleep(Duration::from_millis(1));
         }
     };

@@ -4,11 +4,12 @@
 use std::fmt;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use parking_lot::Mutex;
 
 use super::configuration::{self, CLUSTER, FILE_SYSTEM};
 use super::transcript::Transcript;
@@ -173,7 +174,7 @@ impl Node {
     }
 
     pub fn implementation(&self) -> Implementation {
-        *self.implementation.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.implementation.lock()
     }
 
     /// Makes a User Mode Linux machine use `implementation` from now on, as `lockstep links` would.
@@ -192,7 +193,7 @@ impl Node {
 
     /// Records that the node's programs are those of `implementation` from now on.
     pub fn record_switch(&self, implementation: Implementation) {
-        *self.implementation.lock().unwrap_or_else(PoisonError::into_inner) = implementation;
+        *self.implementation.lock() = implementation;
     }
 
     pub fn is_kernel(&self) -> bool {
@@ -309,7 +310,7 @@ impl Node {
 
     /// Cuts the power, and returns once the node can no longer write to the disk.
     pub fn cut_power(&self) -> anyhow::Result<()> {
-        let _cutting = self.cutting.lock().unwrap_or_else(PoisonError::into_inner);
+        let _cutting = self.cutting.lock();
         if !self.is_on.swap(false, Ordering::SeqCst) {
             return Ok(());
         }

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use cluster_agents::fence::{self, Device, FenceError};
@@ -14,6 +13,7 @@ use cluster_sbd::protocol as sbd;
 use control::{Client, ControlError, Server};
 use drbd_api::admin::Command;
 use observe::{Kind, Subject};
+use parking_lot::Mutex;
 
 use super::{System, SystemSocket};
 use crate::host::{FenceAgents, LockClientHandler, Programs, Stop};
@@ -22,7 +22,7 @@ use crate::{drbd_lease, real_time, upgrade};
 const SBD_TIMEOUT: Duration = Duration::from_secs(2);
 
 fn with_client<T>(idle: &Mutex<Option<Client>>, call: impl FnOnce(&mut Option<Client>) -> T) -> T {
-    let slot = || idle.lock().unwrap_or_else(PoisonError::into_inner);
+    let slot = || idle.lock();
     let mut client = slot().take();
     let result = call(&mut client);
     *slot() = client;

@@ -1,7 +1,7 @@
 //! Runs fence devices on this node.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_agents::fence::{Device, FenceError, HostCheck};
@@ -18,10 +18,6 @@ pub struct Runner {
     has_ended: Condvar,
     /// By device id, its latest list and the settings with which it was asked.
     lists: Mutex<BTreeMap<String, (Device, BTreeSet<String>)>>,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Runner {
@@ -42,7 +38,7 @@ impl Runner {
 
     pub fn list(&self, device: &Device, timeout: Duration) -> Result<BTreeSet<String>, FenceError> {
         let ports: BTreeSet<String> = self.agents.list(device, timeout)?;
-        lock(&self.lists).insert(device.id().to_owned(), (device.clone(), ports.clone()));
+        self.lists.lock().insert(device.id().to_owned(), (device.clone(), ports.clone()));
         Ok(ports)
     }
 
@@ -51,7 +47,9 @@ impl Runner {
         let has_port = |ports: &BTreeSet<String>| {
             device.port(target).split(',').all(|port| ports.contains(&port.to_ascii_lowercase()))
         };
-        let known: Option<bool> = lock(&self.lists)
+        let known: Option<bool> = self
+            .lists
+            .lock()
             .get(device.id())
             .filter(|(asked, _)| asked == device)
             .map(|(_, ports)| has_port(ports));
@@ -81,10 +79,13 @@ impl Runner {
         let is_full = |running: &mut BTreeMap<String, usize>| {
             running.get(device.id()).is_some_and(|count| *count >= device.action_limit())
         };
-        let waited = self.has_ended.wait_while(lock(&self.running), is_full);
-        *waited.unwrap_or_else(PoisonError::into_inner).entry(device.id().to_owned()).or_default() += 1;
+        *self
+            .has_ended
+            .wait_while(self.running.lock(), is_full)
+            .entry(device.id().to_owned())
+            .or_default() += 1;
         let result: T = action();
-        lock(&self.running).entry(device.id().to_owned()).and_modify(|count| *count -= 1);
+        self.running.lock().entry(device.id().to_owned()).and_modify(|count| *count -= 1);
         self.has_ended.notify_all();
         result
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_api::dlm::admin::{Reply, Request};
@@ -126,7 +126,7 @@ impl ResourceService {
         let (began, mut last_lease): (Instant, Instant) = (Instant::now(), Instant::now());
         loop {
             let dependents: Dependents = self.dependents();
-            self.unmounter.lock().unwrap_or_else(PoisonError::into_inner).advance(&dependents);
+            self.unmounter.lock().advance(&dependents);
             let lockspaces: Vec<String> = self.dlm.used_lockspaces();
             if lockspaces.is_empty() || users == Users::UnmanagedMounts && dependents.is_empty() {
                 return true;

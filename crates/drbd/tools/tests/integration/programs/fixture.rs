@@ -4,13 +4,13 @@ use std::io::{BufRead, BufReader};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::{Command as Process, Output, Stdio};
-use std::sync::Mutex;
 use std::thread;
 
 use control::Server;
 use drbd_api::admin::{Command, ReplicationProtocol, Response};
 use drbd_api::status::{Counters, DeviceFlags, DeviceStatus, ResourceStatus};
 use drbd_format::names::{ConnectionState, DiskState, Role};
+use parking_lot::Mutex;
 
 fn program(name: &str) -> Process {
     let test = std::env::current_exe().unwrap();
@@ -100,7 +100,7 @@ impl Fixture {
                         command,
                         Command::Status { .. } | Command::Show { .. } | Command::Follow { .. }
                     ) {
-                        commands.lock().unwrap().push(command);
+                        commands.lock().push(command);
                     }
                     response
                 })

@@ -1,12 +1,13 @@
 //! The real lock managers of several nodes in one process, with packets delivered at once.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, Mutex, MutexGuard};
 
 use cluster_api::dlm::{ClientEvent, ClientRequest};
 use cluster_engine::dlm::{Manager, Output, changes};
 use gfs2_fs::{DlmConnection, LockKind};
+use parking_lot::{Mutex, MutexGuard};
 use rustix::io::Errno;
 
 pub const LOCKSPACE: &str = "fs";
@@ -37,7 +38,7 @@ impl LockManager {
     }
 
     pub fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap()
+        self.state.lock()
     }
 
     pub fn connect(self: &Arc<Self>, node: u32) -> Connection {
@@ -166,7 +167,7 @@ impl DlmConnection for Connection {
     }
 
     fn receive(&self) -> Option<ClientEvent> {
-        let mut event = self.events.lock().unwrap().recv().ok()?;
+        let mut event = self.events.lock().recv().ok()?;
         // A manager with kernel peers would need Corosync's groups. A mount sees no other difference.
         if let ClientEvent::Joined { has_kernel_peers, .. } = &mut event {
             *has_kernel_peers = self.manager.has_kernel_peers;

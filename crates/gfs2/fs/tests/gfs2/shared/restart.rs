@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::os::fd::{AsFd, OwnedFd};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_api::dlm::Mode;
@@ -10,6 +10,7 @@ use gfs2_fs::{
     CacheInvalidator, Error, FileSystem, FileType, Flags, HandoverKey, HandoverStore, Inheritance, JoinError,
     LockDlm, Options, RedoLog,
 };
+use parking_lot::Mutex;
 use rustix::io::Errno;
 
 use super::lock_manager::{LOCKSPACE, LockManager};
@@ -26,19 +27,19 @@ struct Store(Mutex<HashMap<HandoverKey, u64>>);
 
 impl HandoverStore for Store {
     fn get(&self, key: HandoverKey) -> Option<u64> {
-        self.0.lock().unwrap().get(&key).copied()
+        self.0.lock().get(&key).copied()
     }
 
     fn set(&self, key: HandoverKey, value: u64) {
-        self.0.lock().unwrap().insert(key, value);
+        self.0.lock().insert(key, value);
     }
 
     fn remove(&self, key: HandoverKey) -> Option<u64> {
-        self.0.lock().unwrap().remove(&key)
+        self.0.lock().remove(&key)
     }
 
     fn entries(&self) -> Vec<(HandoverKey, u64)> {
-        self.0.lock().unwrap().clone().into_iter().collect()
+        self.0.lock().clone().into_iter().collect()
     }
 }
 
@@ -50,7 +51,7 @@ impl CacheInvalidator for Kernel {
     fn invalidate_inode(&self, _: u64, _: bool) {}
 
     fn invalidate_pages(&self, ino: u64) {
-        self.0.lock().unwrap().push(ino);
+        self.0.lock().push(ino);
     }
 
     fn evict_inode(&self, _: u64) {}
@@ -128,7 +129,7 @@ pub fn uncommitted_operations_survive_a_restart(has_kernel_peers: bool) {
         assert!(reading.join().unwrap() == [7; 9000]);
     });
     second.fs.write(file, 0, b"new").unwrap();
-    assert!(first.kernel.0.lock().unwrap().contains(&file), "the kernel may have had pages");
+    assert!(first.kernel.0.lock().contains(&file), "the kernel may have had pages");
     first.node.make(first.node.root, "later", FileType::Directory).unwrap();
     first.restart();
     assert_eq!(second.names(second.root), ["file", "later"]);

@@ -1,9 +1,10 @@
 //! The heals that a mount starts when it finds a stale fragment, or on request.
 
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex};
 
+use parking_lot::Mutex;
 use std::time::Duration;
 
 use gluster_format::Gfid;
@@ -11,9 +12,9 @@ use gluster_format::Gfid;
 use super::Outcome;
 use crate::Errno;
 use crate::brick_set::BrickSet;
+use crate::disperse::DisperseSet;
 use crate::disperse::fragment::METADATA;
 use crate::disperse::health::Health;
-use crate::disperse::{DisperseSet, locked};
 use crate::heal_queue::HealQueue;
 use crate::state::TranslatorState;
 
@@ -49,7 +50,7 @@ impl DisperseSet {
         let (running_max, queued_max): (usize, usize) = self.options.background_heals();
         if self.background.is_enabled.load(Relaxed)
             && has_sink(inode)
-            && locked(&self.background.queue).admit(gfid, running_max, queued_max)
+            && self.background.queue.lock().admit(gfid, running_max, queued_max)
         {
             self.transport.spawn(Arc::clone(self).run_heal_queue(gfid));
         }
@@ -62,7 +63,7 @@ impl DisperseSet {
             while let Some(gfid) = next {
                 // After a failure the inode stays in the bricks' indices, for the self-heal daemon.
                 let _ = self.heal(gfid, false).await;
-                next = locked(&self.background.queue).next_after(gfid);
+                next = self.background.queue.lock().next_after(gfid);
             }
         })
     }
@@ -78,7 +79,7 @@ impl DisperseSet {
 
     pub(in crate::disperse) fn add_background_state(&self, state: &mut TranslatorState) {
         let (running_max, queued_max): (usize, usize) = self.options.background_heals();
-        let (running, queued): (usize, usize) = locked(&self.background.queue).counts();
+        let (running, queued): (usize, usize) = self.background.queue.lock().counts();
         state.add("background-heals", running_max);
         state.add("heal-wait-qlength", queued_max);
         state.add("healers", running);

@@ -1,18 +1,19 @@
 //! The self-heal daemon's crawls of a disperse set's brick, and the list for `heal info`.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use gluster_format::{Gfid, ROOT};
+use parking_lot::Mutex;
 use uuid::Uuid;
 
 use super::Outcome;
 use crate::brick_set::BrickSet;
+use crate::disperse::DisperseSet;
 use crate::disperse::fragment::Fragment;
 use crate::disperse::health::Health;
 use crate::disperse::sink_entries::is_parked;
-use crate::disperse::{DisperseSet, locked};
 use crate::healer_client::{DirectoryReader, HealerClient, PENDING_INDEX};
 use crate::inode::{DIRECTORY, kind};
 use crate::replicate::is_link;
@@ -48,12 +49,12 @@ impl DisperseSet {
     }
 
     pub fn crawl_progress(&self) -> CrawlStats {
-        *locked(&self.progress.stats)
+        *self.progress.stats.lock()
     }
 
     /// Returns and forgets the link files that crawls could not heal. Only DHT can tell whether their data is needed.
     pub fn take_torn_link_files(&self) -> Vec<Gfid> {
-        std::mem::take(&mut locked(&self.progress.torn_link_files))
+        std::mem::take(&mut self.progress.torn_link_files.lock())
     }
 
     pub const fn heal_timeout(&self) -> Duration {
@@ -73,10 +74,10 @@ impl DisperseSet {
     async fn heal_and_count(self: &Arc<Self>, gfid: Gfid, is_thorough: bool) -> Result<Outcome, Errno> {
         let outcome: Result<Outcome, Errno> = Box::pin(self.heal(gfid, is_thorough)).await;
         if outcome == Err(Errno::IO) && !self.survey(gfid).await.select(is_torn_link_file).is_empty() {
-            let torn: &mut Vec<Gfid> = &mut locked(&self.progress.torn_link_files);
+            let torn: &mut Vec<Gfid> = &mut self.progress.torn_link_files.lock();
             torn.extend((torn.len() < TORN_LINK_FILES_MAX).then_some(gfid));
         }
-        let stats: &mut CrawlStats = &mut locked(&self.progress.stats);
+        let stats: &mut CrawlStats = &mut self.progress.stats.lock();
         match outcome {
             Ok(Outcome::Healed { copied_bytes }) => {
                 (stats.healed, stats.copied_bytes) = (stats.healed + 1, stats.copied_bytes + copied_bytes);
@@ -89,7 +90,7 @@ impl DisperseSet {
 
     /// Heals what a brick's index lists, or everything if `is_full`.
     pub async fn crawl(self: &Arc<Self>, brick: usize, is_full: bool) -> Result<CrawlStats, Errno> {
-        *locked(&self.progress.stats) = CrawlStats::default();
+        *self.progress.stats.lock() = CrawlStats::default();
         self.connection().ok_or(Errno::NOTCONN)?;
         if is_full {
             self.full_crawl(brick).await?;
@@ -109,7 +110,7 @@ impl DisperseSet {
             let gfid: Option<Gfid> = Uuid::try_parse_ascii(&name).ok().map(Uuid::into_bytes);
             let Some(gfid) = gfid else { return };
             match self.heal_and_count(gfid, false).await {
-                Ok(Outcome::Busy) if locked(&busy).len() < BUSY_MAX => locked(&busy).push(gfid),
+                Ok(Outcome::Busy) if busy.lock().len() < BUSY_MAX => busy.lock().push(gfid),
                 Err(_) if self.survey(gfid).await.absent().contains(brick) => {
                     healer.remove_internal_entry(index, &name, false).await;
                 }
@@ -123,7 +124,7 @@ impl DisperseSet {
         while let Some(names) = reader.next_names().await? {
             stream::iter(names).for_each_concurrent(self.options.concurrent_heals(), &heal).await;
         }
-        let busy: Vec<Gfid> = std::mem::take(&mut locked(&busy));
+        let busy: Vec<Gfid> = std::mem::take(&mut busy.lock());
         self.retry_busy(busy).await;
         Ok(())
     }

@@ -1,11 +1,11 @@
 //! Background heals, which a mount starts when a lookup finds a stale copy (`afr_throttled_selfheal`). The
 //! application does not wait for them.
 
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 
 use gluster_format::Gfid;
+use parking_lot::Mutex;
 
-use super::locked;
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::heal_queue::HealQueue;
@@ -32,11 +32,7 @@ impl Replicate {
         let options = &self.self_heal.options;
         if options.from_mount.contains(&true)
             && let Some(this) = self.self_heal.background.replica_set.upgrade()
-            && locked(&self.self_heal.background.queue).admit(
-                gfid,
-                options.background_max,
-                options.queued_max,
-            )
+            && self.self_heal.background.queue.lock().admit(gfid, options.background_max, options.queued_max)
         {
             self.transport.spawn(Box::pin(this.run_heal_queue(gfid)));
         }
@@ -51,7 +47,7 @@ impl Replicate {
                     let _ = self.add_blame(member, gfid, &[], 0, BrickSet::NONE).await;
                 }
             }
-            next = locked(&self.self_heal.background.queue).next_after(gfid);
+            next = self.self_heal.background.queue.lock().next_after(gfid);
         }
     }
 }

@@ -7,7 +7,7 @@ use gluster_format::fop::{Lookup, PrePost, Reply, Request};
 use gluster_format::iatt::Iatt;
 use gluster_format::{brick, quota};
 
-use super::{locked, tombstones};
+use super::tombstones;
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::inode::kind;
@@ -107,7 +107,7 @@ impl Replicate {
         if replies.iter().any(Result::is_ok)
             && let Some(round_trip) = self.clock().checked_sub(start)
         {
-            locked(&self.self_heal.throttle).observe(round_trip);
+            self.self_heal.throttle.lock().observe(round_trip);
         }
         replies
     }

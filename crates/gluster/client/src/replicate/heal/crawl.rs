@@ -1,14 +1,14 @@
 //! The self-heal daemon's crawls: the index crawl heals what a brick's indices list, and the full crawl
 //! visits every file.
 
-use std::sync::Mutex;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use gluster_format::{Gfid, ROOT};
+use parking_lot::Mutex;
 use uuid::Uuid;
 
-use super::{ALL_KINDS, ANONYMOUS_INODE_DIR_PREFIX, BrickCopy, HealOutcome, locked};
+use super::{ALL_KINDS, ANONYMOUS_INODE_DIR_PREFIX, BrickCopy, HealOutcome};
 use super::{DIRTY_INDEX, ENTRY_CHANGES_INDEX};
 use crate::Errno;
 use crate::brick_set::BrickSet;
@@ -112,12 +112,12 @@ impl Replicate {
     }
 
     fn tally(&self, outcome: Result<HealOutcome, Errno>) {
-        locked(&self.self_heal.progress.0).count(outcome);
+        self.self_heal.progress.0.lock().count(outcome);
     }
 
     /// The counters of the running crawl, or else of the last one.
     pub fn crawl_progress(&self) -> CrawlStats {
-        *locked(&self.self_heal.progress.0)
+        *self.self_heal.progress.0.lock()
     }
 
     /// The longest pause between two index crawls (`heal-timeout`).
@@ -128,7 +128,7 @@ impl Replicate {
     /// Runs an index crawl of a brick, or a full crawl if `is_full`. Fails with ENOTCONN if too few bricks
     /// are connected.
     pub async fn crawl(&self, member: usize, is_full: bool) -> Result<CrawlStats, Errno> {
-        *locked(&self.self_heal.progress.0) = CrawlStats::default();
+        *self.self_heal.progress.0.lock() = CrawlStats::default();
         if self.replica_count() < 2 {
             return Ok(CrawlStats::default());
         }

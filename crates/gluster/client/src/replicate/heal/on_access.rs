@@ -1,13 +1,13 @@
 //! How a mount reacts to stale copies and split-brain that a lookup finds.
 
 use std::collections::VecDeque;
-use std::sync::Mutex;
 use std::time::Duration;
 
 use gluster_format::Gfid;
+use parking_lot::Mutex;
 use uuid::Uuid;
 
-use super::{ResolveError, locked};
+use super::ResolveError;
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::inode::{DIRECTORY, Inode, kind};
@@ -30,7 +30,7 @@ type Report = (Duration, Gfid, Vec<u8>);
 impl ReportLimiter {
     /// Whether to log this split-brain now. If so, records it.
     fn admit(&self, gfid: Gfid, name: &[u8], now: Duration) -> bool {
-        let reported: &mut VecDeque<Report> = &mut locked(&self.0);
+        let reported: &mut VecDeque<Report> = &mut self.0.lock();
         reported.retain(|(at, ..)| now.abs_diff(*at) < REPORT_INTERVAL);
         if reported.len() >= REPORTS_MAX || reported.iter().any(|known| known.1 == gfid && known.2 == name) {
             return false;

@@ -2,14 +2,14 @@
 //! split-brain from a mount.
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 use std::time::Duration;
 
 use gluster_format::Gfid;
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
+use parking_lot::Mutex;
 
-use super::{Resolution, ResolveError, locked};
+use super::{Resolution, ResolveError};
 use crate::Errno;
 use crate::inode::FILE;
 use crate::replicate::{Loc, Replicate, TransactionType};
@@ -34,7 +34,7 @@ impl SplitBrainChoices {
     /// Sets the replica from which an inode in split-brain is read, or clears the choice if `replica` is
     /// `None`. Also drops all expired choices.
     fn choose(&self, gfid: Gfid, replica: Option<usize>, now: Duration) {
-        let choices: &mut Choices = &mut locked(&self.0);
+        let choices: &mut Choices = &mut self.0.lock();
         let until: Duration = now + choices.timeout.unwrap_or(CHOICE_TIMEOUT);
         choices.by_inode.retain(|other, (_, until)| *other != gfid && now < *until);
         choices.by_inode.extend(replica.map(|replica| (gfid, (replica, until))));
@@ -56,7 +56,7 @@ impl Replicate {
     /// The replica that the administrator has selected with `replica.split-brain-choice`, unless the choice
     /// has expired.
     pub fn split_brain_choice(&self, gfid: &Gfid) -> Option<usize> {
-        let choice = locked(&self.self_heal.choices.0).by_inode.get(gfid).copied();
+        let choice = self.self_heal.choices.0.lock().by_inode.get(gfid).copied();
         choice.filter(|(_, until)| self.clock() < *until).map(|(member, _)| member)
     }
 
@@ -88,14 +88,14 @@ impl Replicate {
 
     /// Sets how long later split-brain choices last (`replica.split-brain-choice-timeout`).
     pub fn set_split_brain_choice_timeout(&self, timeout: Duration) {
-        locked(&self.self_heal.choices.0).timeout = Some(timeout);
+        self.self_heal.choices.0.lock().timeout = Some(timeout);
     }
 
     /// Resolves a split-brain with `brick` as the source (`replica.split-brain-heal-finalize`). Fails with
     /// EINVAL if that brick cannot be the source.
     pub async fn finalize_split_brain(&self, gfid: Gfid, brick: &[u8]) -> Result<(), Errno> {
         let member = self.replica_named(brick).ok_or(Errno::INVAL)?;
-        locked(&self.self_heal.choices.0).by_inode.remove(&gfid);
+        self.self_heal.choices.0.lock().by_inode.remove(&gfid);
         match self.resolve(gfid, Resolution::SourceBrick(&self.self_heal.children[member])).await {
             Ok(()) | Err(ResolveError::NotSplit) => Ok(()),
             Err(ResolveError::Failed(errno)) => Err(errno),

@@ -9,7 +9,6 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 
-use super::locked;
 use crate::replicate::Replicate;
 
 /// Queueing delay above which healing backs off.
@@ -63,10 +62,10 @@ impl Replicate {
         let mut results = Vec::with_capacity(steps.len());
         let mut running = FuturesUnordered::new();
         for step in steps {
-            while running.len() * weight >= locked(throttle).window {
+            while running.len() * weight >= throttle.lock().window {
                 results.extend(running.next().await);
             }
-            let pause = locked(throttle).pause;
+            let pause = throttle.lock().pause;
             if weight >= WINDOW_MIN && running.is_empty() && !pause.is_zero() {
                 let _ = self.transport.sleep(pause).await;
             }

@@ -3,12 +3,13 @@
 //! The client locks one byte in [`NOTIFY_DOMAIN`] before it blames a brick. A healer locks the whole domain to read
 //! or clear the counts, so the blame stands, and need not be repeated, for as long as the client keeps its byte.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use gluster_format::Gfid;
 use gluster_format::fop::{LockCommand, LockKind, LockRange, Request};
 use gluster_format::rpc::Caller;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::{ArbiterFile, NOTIFY_DOMAIN, lock_request};
 use crate::brick_set::BrickSet;
@@ -81,7 +82,7 @@ pub(super) struct VerdictCache(Mutex<State>);
 
 impl VerdictCache {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub fn against(&self, stale: BrickSet) -> Option<Arc<Verdict>> {

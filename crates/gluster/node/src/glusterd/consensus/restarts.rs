@@ -2,11 +2,12 @@
 
 use std::collections::HashMap;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::mpsc::{Sender, channel};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use gluster_engine::pool::{Change, Peer, Pool};
+use parking_lot::Mutex;
 use uuid::Uuid;
 
 use super::{Committed, Consensus, RaftHost, RaftStorage, raft_id};
@@ -26,7 +27,7 @@ struct DirectHost {
 
 impl RaftHost for DirectHost {
     fn send(&self, to: u64, is_snapshot: bool, message: Vec<u8>) {
-        let servers = self.servers.lock().expect("no panic");
+        let servers = self.servers.lock();
         let has_arrived = servers.get(&to).is_some_and(|other| other.receive(&message).is_ok());
         if let Some(own) = servers.get(&self.own) {
             own.sent(to, has_arrived, is_snapshot);
@@ -67,7 +68,7 @@ fn a_server_that_restarts_alone_knows_committed_changes() {
             DirectHost { own: raft_id(id), servers: Arc::clone(&servers), published },
         );
         let consensus = Arc::new(consensus.expect("a thread"));
-        servers.lock().expect("no panic").insert(raft_id(id), Arc::clone(&consensus));
+        servers.lock().insert(raft_id(id), Arc::clone(&consensus));
         (consensus, receiver)
     };
     let (first, _) = begin(a, RaftStorage::alone(&path(a), a, None));

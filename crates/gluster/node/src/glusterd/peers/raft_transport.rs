@@ -1,9 +1,11 @@
 //! Delivers Raft messages, with one thread, queue and connection per peer.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 use super::{PeerConnection, RAFT};
 
@@ -42,7 +44,7 @@ impl RaftTransport {
         is_snapshot: bool,
         message: Vec<u8>,
     ) {
-        let mut queues = self.queues.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut queues = self.queues.lock();
         let queue = queues.entry(raft_id).or_insert_with(|| {
             let (sender, receiver) = sync_channel(QUEUE_LENGTH);
             let connector = Arc::clone(connector);
@@ -56,7 +58,7 @@ impl RaftTransport {
 
     /// Drops the queues of servers that have left the pool, which ends their threads.
     pub fn retain(&self, is_member: impl Fn(u64) -> bool) {
-        self.queues.lock().unwrap_or_else(PoisonError::into_inner).retain(|raft_id, _| is_member(*raft_id));
+        self.queues.lock().retain(|raft_id, _| is_member(*raft_id));
     }
 }
 

@@ -1,6 +1,6 @@
 //! The serving side of the peer protocol.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use gluster_format::Malformed;
 use gluster_format::rpc::AcceptError;
@@ -63,7 +63,7 @@ impl ManagementService {
             write_parts(parts, &mut bytes);
             Ok(Outcome::Reply(bytes, Vec::new()))
         };
-        let mut peer = connection.session().peer.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut peer = connection.session().peer.lock();
         let mode: Mode = NodeTls::system().mode();
         match (procedure, &parts[..]) {
             (peers::STARTTLS, []) if connection.is_in_clear() && mode != Mode::Off => {

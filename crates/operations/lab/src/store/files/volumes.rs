@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::fs::OpenOptions;
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use uuid::Uuid;
 
 use super::{OpenVolume, cut_marker, exchange_byte, node, parse_name};
@@ -24,8 +25,8 @@ impl Volumes {
         Self { lab, open: Mutex::default() }
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, BTreeMap<u64, Arc<OpenVolume>>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> parking_lot::MutexGuard<'_, BTreeMap<u64, Arc<OpenVolume>>> {
+        self.open.lock()
     }
 
     fn open(&self, is_it: impl Fn(&Volume) -> bool) -> io::Result<Arc<OpenVolume>> {
